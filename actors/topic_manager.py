@@ -5,7 +5,8 @@ of other nodes into the table `interest`. It also orders retained values, and pu
 exchanges both with other nodes.
 
 While the topic manager is down, the gateways use their copies. After a start it recovers both tables from them. For retained
-values that takes three steps: it loads the gateways' copy, merges the values of other nodes, and then announces its own.
+values that takes four steps: it loads the gateways' copy, adds what only its file has, merges the values of other nodes, and
+then announces its own.
 
 The rules are in `majula.tables` and `majula.topics`. `majula.auth.retained_readers` decides which nodes may read a value.
 """
@@ -16,16 +17,20 @@ import asyncio
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import batched, islice
 from math import inf
+from pathlib import Path
 
+from msgspec.structs import replace
 from thespian.actors import ActorAddress
 
 from majula import roles
+from majula.actors.io.retained_saver import RetainedSaver, remove_file
 from majula.actorsystem.actor import MajulaActor
 from majula.actorsystem.serving import Bound, serves
 from majula.auth.remote_policy import RemotePolicy, RemoteRule
 from majula.auth.retained_readers import RetainedReaders
+from majula.errors import LimitReached, TooLarge, Unavailable
 from majula.findings import Finding
 from majula.messages.base import Address, Message, Role
 from majula.messages.operations import Caller
@@ -33,12 +38,12 @@ from majula.messages.tables import Retain, Retained
 from majula.tables import Acknowledged, Changed, Effect, TableExchange, Unacknowledged
 from majula.topics.interest import INTEREST, SUBSCRIPTIONS, InterestMerge
 from majula.topics.listing import TopicListing
-from majula.topics.operations import LIST, TopicsAnswer, TopicsRequest
+from majula.topics.operations import LIST, SAVE, SaveRequest, TopicsAnswer, TopicsRequest
 from majula.topics.retained import RETAINED, RetainedSettings
 from majula.topics.retained_order import MESH_RETAINED, NODE_RETAINED, Proposal, RetainedChanges, RetainedOrder
 
-# So many requests to retain a value may wait during the recovery. A gateway sends at most 256 before the first is answered.
-_MAX_EARLY_REQUESTS = 4_096
+# So many batches of values may wait during the recovery. A gateway sends at most four before the first is answered.
+_MAX_EARLY_REQUESTS = 256
 
 # Few lists are made at a time, because each holds the keys of all topics meanwhile.
 _LISTINGS = Bound(4, "too many lists are being made")
@@ -67,7 +72,7 @@ class TopicManagerActor(MajulaActor):
         self._tables.gather_with_nodes(SUBSCRIPTIONS, of=roles.GATEWAYS, into=INTEREST, merge=self._interest, mesh="interest")
 
         # The gateways get all values. The router gets those that this node announces, and sends those of other nodes.
-        self._retained_table = self._tables.recover(RETAINED, of=roles.GATEWAYS)
+        self._retained_table = self._tables.recover(RETAINED, of=roles.GATEWAYS, opens_table=False)
         self._announced_table = self._tables.publish(NODE_RETAINED, to=roles.ROUTER, is_open=False)
         self._tables.hold(MESH_RETAINED, of=roles.ROUTER)
 
@@ -77,8 +82,12 @@ class TopicManagerActor(MajulaActor):
         self._order.may_publish = _make_publish_check(self._remote_rules)
         self._readers = RetainedReaders(self.node_id, self._remote_rules, secrets.token_bytes)
 
-        # Until the gateways' copy is loaded, requests wait here with their senders.
-        self._is_loaded = False
+        # The saver is None until the values are loaded, and if they are kept only in memory.
+        self._settings = config
+        self._saver: RetainedSaver | None = None
+
+        # Until the values are loaded, requests wait here with their senders.
+        self._loaded = asyncio.Event()
         self._early_requests: list[tuple[Retain, ActorAddress]] = []
         # The start waits for the values of other nodes until this time. It is infinite before and after that wait.
         self._mesh_deadline = inf
@@ -91,8 +100,8 @@ class TopicManagerActor(MajulaActor):
         self._backlog_done = asyncio.Event()
         self._backlog_done.set()
 
-        # The sender and number of each request whose change the gateways have yet to acknowledge, by its token.
-        self._pending_requests: dict[int, tuple[ActorAddress, int]] = {}
+        # The sender and answer of each request whose changes the gateways have yet to acknowledge, by its token.
+        self._pending_requests: dict[int, tuple[ActorAddress, Retained]] = {}
         self._last_token = 0
         self._refused_count = 0
 
@@ -101,7 +110,7 @@ class TopicManagerActor(MajulaActor):
     def on_settings(self, config: RetainedSettings) -> None:
         """Apply the limit and the policy. A lower limit applies only to later values, but a new policy applies to all."""
         self._order.limit_bytes = config.limit_bytes
-        if self._is_loaded:
+        if self._loaded.is_set():
             # A higher limit may have made room for values of other nodes.
             self._publish(self._order.timer(self.loop.time(), _wall_us()))
             self._arm_timer()
@@ -136,7 +145,7 @@ class TopicManagerActor(MajulaActor):
         if not isinstance(message, Retain):
             return
 
-        if self._is_loaded:
+        if self._loaded.is_set():
             self._retain(message, sender)
         elif len(self._early_requests) < _MAX_EARLY_REQUESTS:
             self._early_requests.append((message, sender))
@@ -150,6 +159,11 @@ class TopicManagerActor(MajulaActor):
         self._publish(self._order.timer(now, _wall_us()))
         self._step(self._tables.timer(now))
 
+    async def on_stop(self) -> None:
+        if self._saver is not None:
+            await self._saver.save()
+            await self._saver.close()
+
     def statistics(self) -> dict[str, int | float | str]:
         return {
             **self._tables.statistics(),
@@ -162,11 +176,14 @@ class TopicManagerActor(MajulaActor):
     def findings(self) -> Iterator[Finding]:
         yield from self._order.findings()
         yield from self._readers.findings()
+        if self._saver is not None:
+            yield from self._saver.findings()
 
     # --- requests
 
     @serves(LIST, bound=_LISTINGS)
     async def list_topics(self, request: TopicsRequest, caller: Caller) -> TopicsAnswer:
+        await self._loaded.wait()
         listing = TopicListing(self._interest, self._order, request)
         while True:
             answer = listing.step()
@@ -175,31 +192,45 @@ class TopicManagerActor(MajulaActor):
             # Let the actor handle other messages between two batches.
             await asyncio.sleep(0)
 
+    @serves(SAVE)
+    async def save(self, request: SaveRequest, caller: Caller) -> None:
+        await self._loaded.wait()
+        if self._saver is None:
+            return
+        failure = await self._saver.save()
+        if failure:
+            raise Unavailable(f"the retained values cannot be written: {failure}", write_failure=failure)
+
     def _retain(self, request: Retain, sender: ActorAddress) -> None:
-        """Store or remove a retained value. A success is answered when all gateways have acknowledged the change."""
+        """Store and remove retained values. The answer follows when all gateways have acknowledged the changes."""
         now = self.loop.time()
-        proposal = Proposal(request.sequence, request.is_informed)
-        if request.is_removal:
-            self._publish(self._order.remove(request.topic, now, _wall_us(), proposal))
-        else:
-            changes = self._order.put(request.topic, request.frame, now, _wall_us(), proposal)
+        wall_us = _wall_us()
+        all_changes = RetainedChanges(here={}, node={})
+        refused: dict[int, str] = {}
+        for index, value in enumerate(request.values):
+            proposal = Proposal(value.sequence, value.is_informed)
+            if value.frame:
+                changes = self._order.put(value.topic, value.frame, now, wall_us, proposal)
+            else:
+                changes = self._order.remove(value.topic, now, wall_us, proposal)
             if changes is None:
                 self._refused_count += 1
-                self.send(sender, Retained(number=request.number, code="limit_reached"))
-                return
-            self._publish(changes)
-            if self._order.stays_here(request.topic):
+                refused[index] = LimitReached.code
+                continue
+            all_changes.here.update(changes.here)
+            all_changes.node.update(changes.node)
+            if self._order.stays_here(value.topic):
                 # This node keeps the value, but cannot send it to the others.
-                self.send(sender, Retained(number=request.number, code="too_large"))
-                return
+                refused[index] = TooLarge.code
+        self._publish(all_changes)
 
         self._last_token += 1
-        self._pending_requests[self._last_token] = (sender, request.number)
+        self._pending_requests[self._last_token] = (sender, Retained(request.number, refused))
         self._step(self._tables.confirm(RETAINED, self._last_token, now, timeout_s=_ACKNOWLEDGE_TIMEOUT_S))
 
     def _answer_request(self, token: int, *, error_code: str = "") -> None:
-        sender, number = self._pending_requests.pop(token)
-        self.send(sender, Retained(number=number, code=error_code))
+        sender, answer = self._pending_requests.pop(token)
+        self.send(sender, replace(answer, code=error_code))
 
     # --- tables
 
@@ -222,9 +253,11 @@ class TopicManagerActor(MajulaActor):
         self._arm_timer()
 
     def _publish(self, changes: RetainedChanges) -> None:
-        """Write changed values into the tables for the gateways and for other nodes."""
+        """Write changed values into the tables for the gateways and for other nodes, and later into the file."""
         now = self.loop.time()
         self._retained_table.apply(changes.here, now)
+        if self._saver is not None:
+            self._saver.note(changes.here)
         self._announced_table.apply(self._readers.announce(changes.node), now)
         if self._readers.has_more:
             self._start_backlog_task()
@@ -240,11 +273,12 @@ class TopicManagerActor(MajulaActor):
 
     async def _load_recovered(self, entries: Mapping[str, bytes]) -> None:
         """Load the gateways' copy in batches. 400,000 values at once would block the actor until its supervisor ends it."""
-        remaining = iter(list(entries.items()))
-        while batch := dict(islice(remaining, _BATCH_SIZE)):
-            self._publish(self._order.load(batch))
+        for batch in batched(list(entries.items()), _BATCH_SIZE, strict=False):
+            self._publish(self._order.load(dict(batch)))
             await asyncio.sleep(0)
-        self._is_loaded = True
+        await self._load_file()
+        self._loaded.set()
+        self._step(self._tables.open_table(RETAINED, self.loop.time()))
 
         if self._remote_rules:
             # The rules may have changed while this actor was down.
@@ -257,6 +291,29 @@ class TopicManagerActor(MajulaActor):
         for request, sender in early_requests:
             self._retain(request, sender)
         self._step()
+
+    async def _load_file(self) -> None:
+        """Add the records of the file, and begin to save changes."""
+        if not self._settings.data_dir:
+            return
+        data_dir = Path(self._settings.data_dir)
+        if not self._settings.is_on_disk:
+            await remove_file(data_dir)
+            return
+
+        saver = RetainedSaver(data_dir, self._retained_table, self.findings_changed)
+        try:
+            saved = await saver.read()
+            for batch in batched(saved.records.items(), _BATCH_SIZE, strict=False):
+                self._publish(self._order.restore(dict(batch), saved.ages_s, self.loop.time()))
+                await asyncio.sleep(0)
+        except BaseException:
+            saver.close()
+            raise
+        saver.note_differences(saved)
+        self._saver = saver
+        self.spawn(saver.run(), name="retained.save").add_done_callback(lambda _: saver.close())
+        self.findings_changed()
 
     def _begin_announcing_if_ready(self, now: float) -> None:
         """Announce this node's values once those of other nodes are merged, or the router has failed to send them in time."""
@@ -279,7 +336,7 @@ class TopicManagerActor(MajulaActor):
 
     def _start_backlog_task(self) -> None:
         """Start working off the backlog, unless the values are not loaded yet or the task runs already."""
-        if self._is_loaded and self._has_backlog and self._backlog_done.is_set():
+        if self._loaded.is_set() and self._has_backlog and self._backlog_done.is_set():
             self._backlog_done.clear()
             self.spawn(self._work_off_backlog(), name="mesh.retained")
 

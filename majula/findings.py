@@ -262,6 +262,18 @@ RETAINED_FULL: Final = _declare(
     "The retained values are at their limit. The last refused value, one of another node, or one of the usual size does not fit.",
     "Remove retained values by publishing empty ones, or raise `limits.retained_bytes`. Then publish the refused values again.",
 )
+RETAINED_NOT_SAVED: Final = _declare(
+    "retained_not_saved",
+    "problem",
+    "The file of the retained values cannot be read or written. They work, but a restart would lose their changes.",
+    "Remove the cause that the text names, such as a full disk. The node tries to write every 5 s.",
+)
+RETAINED_FILE_DAMAGED: Final = _declare(
+    "retained_file_damaged",
+    "warning",
+    "The node has found the file of its retained values damaged. It has taken the readable values, and set the file aside.",
+    "Publish the values again, unless other nodes have them. Then delete `retained.sqlite3.damaged` in the data directory.",
+)
 RETAINED_NOT_SEALED: Final = _declare(
     "retained_not_sealed",
     "warning",

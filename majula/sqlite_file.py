@@ -1,4 +1,4 @@
-"""Open, check and close the SQLite file of a Raft member or of a store. All functions block.
+"""Open, check and close the SQLite file of a Raft member, of a store, or of the retained values. All functions block.
 
     file = SqliteFile(path)
     version = file.read_format(newest=2, refusal=ConfigError)
@@ -35,6 +35,9 @@ FULL_SYNCS: Final = "PRAGMA fullfsync=ON"
 
 DAMAGE_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR)
 """The results of SQLite which mean that the content of a file is invalid. With the last one it says "no such table"."""
+
+FAILURES: Final = (sqlite3.Error, OSError, ValueError)
+"""What the use of a file raises. ValueError: its content is invalid."""
 
 PAGE_BYTES: Final = 4_096
 HEADER_BYTES: Final = 100
@@ -132,6 +135,13 @@ def check_structure(connection: sqlite3.Connection) -> None:
     """Check a file's integrity. Raises ValueError if a page is malformed or lost, or an index differs from its table."""
     if connection.execute("PRAGMA integrity_check(1)").fetchone()[0] != "ok":
         raise ValueError("its structure is broken")
+
+
+def is_damage(error: Exception) -> bool:
+    """Whether one of `FAILURES` means that the content of the file is invalid."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    # Without a code: the module itself refuses a value, such as text that is not UTF-8.
+    return code in DAMAGE_CODES or (not code and not isinstance(error, OSError))
 
 
 def placed_crc(key: object, last: int, data: bytes) -> int:

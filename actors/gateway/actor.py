@@ -237,7 +237,7 @@ class GatewayActor(MajulaActor):
             self._resume_requests(role, now)
 
         if role == roles.TOPIC_MANAGER:
-            self.switch.session_changes.retaining.restart()
+            self.switch.session_changes.publishers.retaining.restart()
         elif role.startswith(roles.LINKS):
             self._update_link(role, address, now)
         elif role.startswith(roles.GATEWAYS):
@@ -281,8 +281,8 @@ class GatewayActor(MajulaActor):
             self._admission.receive(message, sender)
             return
         match message:
-            case Retained(number=number, code=code):
-                self.switch.session_changes.retained_settled(number, code, now)
+            case Retained():
+                self.switch.session_changes.publishers.settled(message, now)
             case operations.NodeRequest():
                 reply = partial(self.send, sender)
                 self._actor_requests.forward(message, now, reply)
@@ -608,7 +608,7 @@ class GatewayActor(MajulaActor):
     def _send_retained_values(self) -> None:
         if roles.TOPIC_MANAGER not in self.roles():
             return
-        for message in self.switch.session_changes.values_to_send():
+        for message in self.switch.session_changes.publishers.retaining.to_send():
             if not self.send_role(roles.TOPIC_MANAGER, message):
                 return
 

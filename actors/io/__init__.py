@@ -6,6 +6,6 @@
 until a full or stalled disk takes it. `approaching` reaches a signaling server, also by port 443 and through the proxy of
 `proxy_file`. `resolving` looks names up, and remembers the address of a server. `node_requests` asks other nodes.
 `waiting` waits for events and tasks. `disk_thread` uses a file beside the loop. `access_file` writes the log of visitors.
-`memory_watch` keeps a role with many connections within the node's memory.
+`retained_saver` keeps the retained values on disk. `memory_watch` keeps a role with many connections within the node's memory.
 `own_client` makes an actor a client of its own node. `clock_reports` tells `identity` the clocks of peers.
 """

@@ -150,6 +150,9 @@ class Packages:
         self._payload_of: PayloadOf = partial(_as_json, nesting)
         """The function that turns a JSON text of this client into an encoding and a payload."""
 
+        self._has_retained = False
+        """Whether the client has published a retained value."""
+
         self._last_number = 0
         self._open_requests: dict[int, OpenRequest] = {}
         self._incoming_calls: dict[int, str] = {}
@@ -370,6 +373,7 @@ class Packages:
         flags = 0
         if package.retain:
             flags = RETAIN
+            self._has_retained = True
             # JSON can carry empty bytes only in base64, but a removal needs an empty message.
             if unwrap_bytes(encoding, message) == _NO_BYTES:
                 encoding, message = _NO_BYTES
@@ -603,6 +607,13 @@ class Packages:
         if package.id:
             taken.answers.append(_encode({"method": "ACK", "id": package.id}))
 
+    def _heartbeat(self, package: Package, taken: Taken) -> None:
+        if package.id and self._has_retained:
+            # Only the switch knows when the retained values are settled.
+            taken.frames.append(encode_frame(headers.Ping(self._open_request(package))))
+        else:
+            self._acknowledge(package, taken)
+
     def _quit(self, package: Package, taken: Taken) -> None:
         self._acknowledge(package, taken)
         taken.frames.append(encode_frame(headers.Bye()))
@@ -638,6 +649,6 @@ class Packages:
         "DOWNLOAD_FILE": _copy_file,
         "CONNECT_TO_NODE": _connect,
         "REGISTER_CLIENT": _register_client,
-        "HEARTBEAT": _acknowledge,
+        "HEARTBEAT": _heartbeat,
         "QUIT": _quit,
     }

@@ -120,6 +120,8 @@ class PackageWriter:
                 return self._call(header, bytes(body))
             case headers.Ack():
                 return self._ack(header)
+            case headers.Pong():
+                return self._pong(header)
             case headers.Reply():
                 return self._reply(header, bytes(body))
             case headers.Send():
@@ -196,6 +198,13 @@ class PackageWriter:
         if request.method in raft.FUNCTIONS:
             return [raft.response(request.method, request.invokeid, header.fault, text)]
         return [result_package(request.function, request.invokeid, header.fault, text)]
+
+    def _pong(self, header: headers.Pong) -> list[bytes]:
+        """Return the answer to a HEARTBEAT that has waited for retained values."""
+        request = self._open_requests.pop(header.number, None)
+        if request is None:
+            return []
+        return [_encode({"method": "ACK", "id": msgspec.Raw(request.id)})]
 
     def _ack(self, header: headers.Ack) -> list[bytes]:
         request = self._open_requests.pop(header.request, None)

@@ -74,7 +74,13 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         note_exit(self._consumers, error)
-        await self.close()
+        try:
+            await self.close()
+        except MajulaError as refusal:
+            if error is None:
+                raise
+            # It must not take the place of a cancellation, or of the program's own error.
+            error.add_note(f"While the client closed: {refusal}")
 
     # --- shutdown
 
@@ -240,7 +246,7 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
         if not kept or not may_run_handlers:
             return {}
         with suppress(ConnectionLost, DeadlineExceeded):
-            await self.flush()  # Messages in flight arrive before the gateway's answer.
+            await self._ping()  # Messages in flight arrive before the gateway's answer.
         return {subscription: subscription.enqueued for subscription in kept}
 
     async def _stop_iterator(self, subscription: Subscription) -> None:

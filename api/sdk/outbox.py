@@ -70,6 +70,8 @@ class Outbox:
         self._granted_bytes = 0  # what the batch may hold after its first header
         self._room_bytes = 0  # what is left of it
         self.published = 0
+        self.retained = 0
+        """A count that grows with each message that has `retain`."""
         self._taken = 0  # of the published messages
 
     def attach(self, *, schedule_flush: Callable[[], None], flush: Callable[[], None]) -> None:
@@ -105,6 +107,8 @@ class Outbox:
         else:
             encoding, data = self._encode(payload)
             key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
+            if retain:
+                self.retained += 1
         room = self._room_bytes - 4 - len(data)
         if room < 0:
             return self._begin_batch(topic, key, data)
@@ -128,6 +132,8 @@ class Outbox:
         else:
             encoding, data = self._encode(payload)
             key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
+            if retain:
+                self.retained += 1
         self.check_size(data)
         head = self._known_heads.get(key) or self._make_head(topic, key)
         return pack_message(head, data)

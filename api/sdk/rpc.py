@@ -361,7 +361,7 @@ class Rpc(Session):
                         # It may have stayed registered for its streams. Calls under way must get their refusal before a close.
                         self._step(events.RemoveDesired(("function", name)))
                         with suppress(ConnectionLost):
-                            await self.flush()
+                            await self._ping()
             except TimeoutError:
                 raise DeadlineExceeded(f"calls of {name} still run after {timeout_s:g} s") from None
 

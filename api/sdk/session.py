@@ -64,6 +64,7 @@ _log = logging.getLogger("majula.sdk")
 CLOSE_S = 2.0
 # A gateway with many subscribers reads a burst slowly. `close` waits this long for a burst that is at most this old.
 BURST_S = 30.0
+FLUSH_S = 10.0
 
 
 class Session:
@@ -174,6 +175,7 @@ class Session:
 
         self._last_ping = (-1, 0.0)  # These are its number, and when it went out.
         self._rtt_s = 0.0
+        self._settled_retained = 0  # This is the outbox's count of retained values at the last ping that was answered.
         self._acknowledged = 0  # The outbox does not count the messages that are published with `ack`.
         self._received_messages = 0
         self._received_bytes = 0
@@ -246,16 +248,25 @@ class Session:
     def _use_connection(self, connection: Connection) -> None:
         self._writer.connection = connection
 
-    async def flush(self, *, timeout_s: float = 10.0) -> None:
-        """Return when the gateway has read everything that this client has sent so far.
+    async def flush(self, *, timeout_s: float = FLUSH_S) -> None:
+        """Return when the gateway has read everything that this client has sent so far, and its retained values are stored.
 
         Raises:
             ConnectionLost: the connection broke, or there is none.
             DeadlineExceeded: it did not answer in time.
+            LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but is
+                not retained. The error is that of the first such message.
         """
+        await self._ping(timeout_s)
+        self._reports.raise_not_retained()
+
+    async def _ping(self, timeout_s: float = FLUSH_S) -> None:
+        """Wait as `flush` does, but leave the refusals of retained values for the program."""
         loop = self._running_loop()
         deadline = loop.time() + check_timeout(timeout_s)
+        retained = self._outbox.retained
         await self._request(lambda ticket: events.SendRequest(wire.Ping(), ticket, deadline))
+        self._settled_retained = retained
 
     async def close(self) -> None:
         """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
@@ -263,6 +274,9 @@ class Session:
         An async callback may finish the message that it works on, for 2 s at most. Workers of stores hand their messages back, as
         at their `stop`. After a burst of publications, it waits up to 30 s until the gateway has read them. The log says what is
         cut off. To finish everything first, use `drain`.
+
+        Raises:
+            MajulaError: a retained value is not stored, or not confirmed; see `flush`. The client is closed all the same.
         """
         with contextlib.suppress(ConnectionLost):
             self._running_loop()  # This abandons a client whose event loop has ended.
@@ -281,6 +295,7 @@ class Session:
                 except TimeoutError:
                     connection.abort()
             await self._tasks.wait(timeout_s=CLOSE_S)
+        self._reports.raise_not_retained()
 
     async def _finish_work(self) -> None:
         """Stop the workers of stores and the callbacks, and write the results that are held back."""
@@ -303,14 +318,25 @@ class Session:
         """Write the outbox, and wait until the gateway has read a recent burst. Closing earlier could discard its rest."""
         self._writer.flush()
         self.direct.end_loan()  # This counts what other threads have published.
-        if self._has_recent_burst():
+        has_burst = self._has_recent_burst()
+        if self._writer.is_open and self._outbox.retained != self._settled_retained:
+            await self._confirm_retained(BURST_S if has_burst else FLUSH_S)
+        elif has_burst:
             try:
-                await self.flush(timeout_s=BURST_S)
+                await self._ping(BURST_S)
             except MajulaError as error:
                 _log.warning("publish.unconfirmed reason=%s", error.message)
         if self._writer.is_open and self._outbox.waiting_bytes:
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._writer.wait_for_room(), CLOSE_S)
+
+    async def _confirm_retained(self, timeout_s: float) -> None:
+        try:
+            await self._ping(timeout_s)
+        except ConnectionLost:
+            # Another task may have closed the client, after a ping of its own.
+            if self._outbox.retained != self._settled_retained:
+                raise
 
     def _has_recent_burst(self) -> bool:
         """Whether the gateway may still be reading a burst of publications."""

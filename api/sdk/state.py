@@ -208,6 +208,7 @@ class Reports:
         """The sum of its `dropped`."""
         self.refused = 0
         """Number of frames that the gateway refused, and that no call of this client waited for."""
+        self._not_retained: MajulaError | None = None  # the first such refusal that was not raised yet
         self._on_state = on_state
         self._tasks = tasks
         self._left: deque[tuple[Awaitable[object], Context]] = deque()
@@ -275,6 +276,8 @@ class Reports:
     def refusal(self, error: MajulaError, method: str, now: float) -> None:
         """Log one line a second at most, because refusals often come by the thousand. `refused` counts all."""
         self.refused += 1
+        if self._not_retained is None and "not_retained" in error.detail:
+            self._not_retained = error
         if now < self._refusals_from:
             self._unlogged += 1
             return
@@ -282,6 +285,13 @@ class Reports:
         self._refusals_from = now + _REFUSAL_LOG_S
         self._unlogged = 0
         _log.warning("request.refused method=%s code=%s error=%s%s", method, error.code, error, more)
+
+    def raise_not_retained(self) -> None:
+        """Raise the first refusal of a retained value since the last call, if there was one."""
+        error = self._not_retained
+        self._not_retained = None
+        if error is not None:
+            raise error
 
 
 def report_cut_off(**counts: int) -> None:

@@ -190,7 +190,7 @@ class Topics(Session):
         if self._withdraw(subscription) and self._writer.is_open:
             # Messages that are under way arrive before the answer. The subscription has ended even without one.
             with contextlib.suppress(ConnectionLost, DeadlineExceeded):
-                await self.flush()
+                await self._ping()
 
     async def stop_messages(self, subscription: Subscription) -> None:
         """Return when no further message comes for the subscription. Those in flight still come."""
@@ -200,7 +200,7 @@ class Topics(Session):
             self._step(events.RemoveDesired(("topic", *wanted)))
             if self._writer.is_open:
                 with contextlib.suppress(ConnectionLost, DeadlineExceeded):  # as in `end_subscription`
-                    await self.flush()
+                    await self._ping()
         self._interests.remove(subscription)
 
     def _withdraw(self, subscription: Subscription) -> bool:

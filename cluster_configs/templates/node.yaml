@@ -142,6 +142,10 @@ majula_servers:
 ##     86400.
 #    stalled_s: 60s
 
+## Whether retained values are kept in the data directory, so that they survive a restart. With `false`, the node
+## deletes their file, and has them only in memory. Type: `true`, `false`.
+#retained_on_disk: true
+
 ## Tokens of clients, in addition to those that `majula token create` makes.
 #tokens:
 ##     Name of the token in lists and in the audit. It has 1 to 32 characters of `A-Za-z0-9_-`. Type: name.

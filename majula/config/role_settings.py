@@ -135,7 +135,14 @@ def router(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
 
 def topic_manager(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
     policy = tuple((rule.nodes, rule.allow, rule.deny) for rule in config.mesh.remote_policy)
-    yield Instance(roles.TOPIC_MANAGER, RetainedSettings(limit_bytes=config.limits.retained_bytes, remote_policy=policy))
+    settings = RetainedSettings(
+        limit_bytes=config.limits.retained_bytes,
+        remote_policy=policy,
+        data_dir=config.data_dir,
+        is_on_disk=config.retained_on_disk,
+    )
+    # The role restarts to begin or end the use of its file. It gets all values back from the gateways.
+    yield Instance(roles.TOPIC_MANAGER, settings, "" if config.retained_on_disk else "in memory")
 
 
 def elections(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:

@@ -8,7 +8,8 @@ Read in this order:
 - `overflow`: results and calls that wait beside an outbox. `overflow_budget`: the limit that all of them share.
 - `routes`: the subscribers of a publication, by its header, and the delivery to them. `fanout`: that to a crowd.
 - `turn_budget`: how the work for many sessions is spread over the turns of the loop. `sweeps`: checks of deadlines.
-- `session_changes`: subscriptions, functions, values to retain. `followers`: subscriptions with `retained`.
+- `session_changes`: subscriptions, functions, values to retain. `retained_publishers`: the waits for those values.
+  `followers`: subscriptions with `retained`.
   `held_topics`: what they hold from earlier connections. `due_topics`: what they still have to get.
   `bit_sets`: how both stay small. `retained_frames`: the frames that they get.
 - The packages `rpc`, `private`, `raft` and `logs`: calls, private messages, requests to Raft groups, and followers of logs.

@@ -178,10 +178,11 @@ class ClientIngress:
         publishing.messages += fast
         sent += fast
         session.received_messages += sent
+        # The backpressure of retained values is not replaced, because the others may end much sooner.
         if fanout.published != fanned_out_before and fanout.is_congested():
-            session.backpressure = fanout.call_when_relieved
+            session.backpressure = session.backpressure or fanout.call_when_relieved
         elif self._budget.backlog and publishing.messages != published_before and len(chunk) >= _BULK_READ_BYTES:
-            session.backpressure = self._budget.call_after_backlog
+            session.backpressure = session.backpressure or self._budget.call_after_backlog
         meter = session.meter
         if controls or meter.counts_messages:
             size = spans[-1][2] - spans[0][0] if spans else 0
@@ -294,9 +295,12 @@ class ClientIngress:
             clock = self._session_changes.clock
             run = chunk[body:end]
             sequence = clock.next_sequence()
-            frame = encode_frame(replace(route.header, version=version_of(sequence, clock.node)), run)
-            publishing.messages += publishing.deliver(route, frame, frame_span(frame), now)
-            self._session_changes.retain(session, header, run, sequence)
+            if route.has_targets:
+                frame = encode_frame(replace(route.header, version=version_of(sequence, clock.node)), run)
+                publishing.messages += publishing.deliver(route, frame, frame_span(frame), now)
+            else:
+                publishing.messages += count_run(run)
+            self._session_changes.retain(session, header, run, sequence, now)
         elif header.request:
             # Subscribers get the frame without the number, see `Routes.find`.
             frame = encode_frame(route.header, chunk[body:end])
@@ -365,8 +369,7 @@ class ClientIngress:
             case Request():
                 self._local_requests.request(session, header, body, now)
             case Ping():
-                self._egress.fanout.catch_up(session, now)  # A client takes PONG as proof that it has all earlier frames.
-                self._egress.answer(session, encode_frame(Pong(header.number)), now)
+                self._session_changes.publishers.ping(session, header.number, now)
             case Pong():
                 session.answered()
             case Hold():

@@ -97,6 +97,11 @@ class Route:
         self.is_plain = not self.is_crowded and not groups and not header.flags & RETAIN and early is None
         """The frame goes to `sessions`, `peers` and `mesh_routes` unchanged, and nothing else is to be done."""
 
+    @property
+    def has_targets(self) -> bool:
+        """Whether `Publishing.deliver` has anything to do."""
+        return bool(self.audiences or self.peers or self.groups or self.mesh_routes) or self.early is not None
+
 
 class Routes:
     """The routes of a gateway, cached by header bytes."""

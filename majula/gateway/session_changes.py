@@ -6,32 +6,23 @@ receive. With `sync` the answer waits until all of them use it.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Protocol
 
-from majula.errors import (
-    InvalidRequest,
-    LimitReached,
-    NotFound,
-    Overloaded,
-    TooLarge,
-    Unavailable,
-    from_code,
-)
+from majula.errors import InvalidRequest, LimitReached, NotFound, Overloaded, Unavailable
 from majula.gateway.chores import Chores
 from majula.gateway.egress import Egress
 from majula.gateway.followers import Followers
+from majula.gateway.retained_publishers import RetainedPublishers
 from majula.gateway.routes import Routes
 from majula.gateway.rpc.calls import Calls
 from majula.gateway.session import Session
 from majula.gateway.settings import GatewayLimits
-from majula.messages.tables import Retain
+from majula.messages.tables import NewValue
 from majula.rpc.services import REGISTRATIONS
 from majula.topics.interest import SUBSCRIPTIONS
 from majula.topics.names import check_subject
-from majula.topics.retained import Retaining
 from majula.topics.versions import VersionClock
-from majula.wire.frames import encode_frame, encode_run, last_of_run
+from majula.wire.frames import encode_frame, encode_header, last_of_run, pack_message
 from majula.wire.headers import (
     RETAINED,
     Ack,
@@ -42,7 +33,6 @@ from majula.wire.headers import (
     Unsubscribe,
     check_name,
 )
-from majula.wire.sizes import SHARED_BYTES
 
 CONFIRM_S = 5.0
 """How long a request waits until every gateway has confirmed. A control actor is back within 4 s after any failure."""
@@ -81,16 +71,14 @@ class SessionChanges:
     ) -> None:
         self.clock = clock
         self.followers = routes.followers = Followers(egress=egress, chores=chores, clock=clock)
-        self.retaining = Retaining()
+        self.publishers = RetainedPublishers(egress=egress, chores=chores)
         self._limits = limits
         self._egress = egress
-        self._chores = chores
         self._routes = routes
         self._calls = calls
         self._local_tables = local_tables
         self._last_token = 0
         self._confirmations: dict[int, tuple[Session, int]] = {}
-        self._retaining: dict[int, tuple[Session, int, int]] = {}  # unsettled values: number -> publisher, request, sequence
 
     # --- topics
 
@@ -125,39 +113,14 @@ class SessionChanges:
         if header.request:
             self._egress.answer(session, encode_frame(Ack(header.request)), now)
 
-    def retain(self, session: Session, header: Publish, run: bytes, sequence: int) -> None:
-        """Retain the last message of a run, which was published with this sequence of `clock`.
-
-        If the publisher asked for an answer, it follows when every gateway has the value.
-        """
+    def retain(self, session: Session, header: Publish, run: bytes, sequence: int, now: float) -> None:
+        """Retain the last message of a run, which was published with this sequence of `clock`."""
         message = last_of_run(run)
-        frame = encode_frame(Publish(header.topic, header.encoding, RETAINED, 0, "", header.headers), encode_run([message]))
-        self._chores.are_due = True
-        number = self.retaining.add(header.topic, frame, is_removal=not message)
-        if number is None:
-            raise Overloaded("the message was published but not retained: too many values are under way", retry_after_s=1.0)
-        self._retaining[number] = (session, header.request, sequence)
-
-    def values_to_send(self) -> Iterator[Retain]:
-        """The messages for the topic manager. Stop at the first that cannot be sent; it will be returned again."""
-        for number, topic, frame, is_removal in self.retaining.to_send():
-            _, _, sequence = self._retaining[number]
-            yield Retain(number, topic, frame, is_removal, sequence, self.clock.was_informed(sequence))
-
-    def retained_settled(self, number: int, code: str, now: float) -> None:
-        """The topic manager has published a value, or refused it by `code`."""
-        self.retaining.settled(number)
-        found = self._retaining.pop(number, None)
-        if found is None or not found[0].is_open:
-            return
-        session, request, _ = found
-        if code == TooLarge.code:
-            text = f"the message was published, but retained only at this node: others take at most {SHARED_BYTES} bytes"
-            self._egress.refuse(session, request, "PUBLISH", TooLarge(text, limit_bytes=SHARED_BYTES), now)
-        elif code:
-            self._egress.refuse(session, request, "PUBLISH", from_code(code, "the message was published but not retained"), now)
-        elif request:
-            self._egress.answer(session, encode_frame(Ack(request, "accepted")), now)
+        frame = b""
+        if message:
+            frame = pack_message(encode_header(Publish(header.topic, header.encoding, RETAINED, 0, "", header.headers)), message)
+        value = NewValue(header.topic, frame, sequence, self.clock.was_informed(sequence))
+        self.publishers.retain(session, header.request, value, now)
 
     # --- functions
 
@@ -232,7 +195,7 @@ class SessionChanges:
     def statistics(self) -> dict[str, int]:
         return {
             "retained": len(self.followers.values),
-            "retaining": len(self.retaining),
+            "retaining": len(self.publishers.retaining),
             "confirmations": len(self._confirmations),
         }
 

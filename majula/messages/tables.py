@@ -2,7 +2,7 @@
 
     holder -> publisher          Ask (at the first contact and after a gap), Acknowledgement (after each Snapshot or Delta)
     publisher -> holder          Snapshot (in parts), Delta
-    gateway -> topic manager     Retain (a change of the table `retained`)
+    gateway -> topic manager     Retain (changes of the table `retained`)
     topic manager -> gateway     Retained (the result of a Retain)
 
 Each change of a table has a *version*: 1, 2, 3 and so on within the *epoch* of its publisher. An epoch is `incarnation <<
@@ -81,24 +81,35 @@ class Acknowledgement(Message, frozen=True, array_like=True, tag="tables.Confirm
     acknowledged: int
 
 
-class Retain(Message, frozen=True, array_like=True, tag="topics.Retain"):
-    """Keep this as the last value of the topic. The answer is Retained. If there is none, the gateway sends the message again,
-    with the same number, to the next topic manager.
+class NewValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The last value of a topic, as a client has published it.
 
-    number: chosen by the gateway, ascending. frame: the whole PUBLISH frame with one message. is_removal: remove the value
-    instead; `frame` is empty. sequence, is_informed: the fields of `topics.retained_order.Proposal`.
+    frame: the whole PUBLISH frame with one message. An empty one removes the value.
+    sequence: the place that the gateway has chosen for it, or 0 if it has chosen none.
+    is_informed: the gateway had the table then. So a record with a higher sequence was not published earlier, and wins.
     """
 
-    number: int
     topic: str
     frame: bytes
-    is_removal: bool = False
     sequence: int = 0
     is_informed: bool = False
 
 
-class Retained(Message, frozen=True, array_like=True, tag="topics.Retained"):
-    """The result of a Retain. `code` is empty if every gateway has the value, otherwise the error's, such as `limit_reached`."""
+class Retain(Message, frozen=True, array_like=True, tag="topics.Retain"):
+    """Keep these values, in this order. The answer is Retained. If there is none, the gateway sends the message again, with the
+    same number, to the next topic manager. The gateway chooses ascending numbers."""
 
     number: int
+    values: list[NewValue]
+
+
+class Retained(Message, frozen=True, array_like=True, tag="topics.Retained"):
+    """The result of a Retain.
+
+    refused: the code of the error, such as `limit_reached`, for each refused value, by its index.
+    code: the error of all other values. It is empty if every gateway has them.
+    """
+
+    number: int
+    refused: dict[int, str] = msgspec.field(default_factory=dict)
     code: str = ""

@@ -15,8 +15,8 @@ from typing import Final
 import msgspec
 
 from majula.errors import Unavailable
-from majula.sqlite_file import check_structure, open_read_only
-from majula.store.file import FAILURES, FORMAT, MESSAGES, TOTALS, Corrupt, StoreFile, Totals, checked_row, is_damage
+from majula.sqlite_file import FAILURES, check_structure, is_damage, open_read_only
+from majula.store.file import FORMAT, MESSAGES, TOTALS, Corrupt, StoreFile, Totals, checked_row
 from majula.store.lineage import as_backup
 from majula.store.operations import BackupAnswer
 from majula.store.progress import Progress

@@ -15,8 +15,9 @@ from typing import Any
 
 from majula.errors import DiskFull, MajulaError, NotFound
 from majula.inventory import Entry
+from majula.sqlite_file import FAILURES
 from majula.store.backup import Copy, verify_tables
-from majula.store.file import FAILURES, TOTALS, Corrupt, Damaged, StoreFile, Totals, about_row, describe_loss, unaccepted_loss
+from majula.store.file import TOTALS, Corrupt, Damaged, StoreFile, Totals, about_row, describe_loss, unaccepted_loss
 from majula.store.operations import BackupAnswer
 from majula.store.salvage import salvage
 from majula.store.settings import StoreSettings

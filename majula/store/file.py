@@ -25,12 +25,12 @@ import msgspec
 
 from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.sqlite_file import (
-    DAMAGE_CODES,
     FULL_SYNCS,
     HEADER_BYTES,
     PAGE_BYTES,
     SqliteFile,
     committed_headers,
+    is_damage,
     log_of,
     open_read_only,
     placed_crc,
@@ -83,9 +83,6 @@ _SPARE_PAGES: Final = 4_096
 _STEP_PAGES: Final = 4_096
 # SQLite locks these bytes and stores nothing in them. Windows lets nobody read what is locked.
 _LOCKED: Final = range(1 << 30, (1 << 30) + 512)
-
-FAILURES: Final = (sqlite3.Error, OSError, ValueError)
-"""What the use of a file raises. ValueError: its content is invalid."""
 
 
 class Damaged(Unavailable):
@@ -426,13 +423,6 @@ class StoreFile:
 def foreign_log_of(path: Path) -> Path:
     """Where `StoreFile.open` puts a write-ahead log that does not continue the file."""
     return Path(f"{log_of(path)}.foreign")
-
-
-def is_damage(error: Exception) -> bool:
-    """Whether one of `FAILURES` means that the content of the file is invalid."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-    # Without a code: the module itself refuses a value, such as text that is not UTF-8.
-    return code in DAMAGE_CODES or (not code and not isinstance(error, OSError))
 
 
 def describe_loss(path: Path, messages: int | None) -> str:

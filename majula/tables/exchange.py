@@ -57,9 +57,10 @@ class _Held:
 class _Recovery:
     """A table of this actor whose copies are being collected from its holders."""
 
-    __slots__ = ("copies", "of", "open_at", "publisher")
+    __slots__ = ("copies", "of", "open_at", "opens_table", "publisher")
 
-    def __init__(self, publisher: TablePublisher, of: Role) -> None:
+    def __init__(self, publisher: TablePublisher, of: Role, *, opens_table: bool) -> None:
+        self.opens_table = opens_table
         self.publisher = publisher
         self.of = of
         self.copies: dict[Role, tuple[Address, TableHolder]] = {}
@@ -150,12 +151,13 @@ class TableExchange:
         self._meshes[remote.table] = gathering
         return publisher
 
-    def recover(self, table: str, *, of: Role) -> TablePublisher:
+    def recover(self, table: str, *, of: Role, opens_table: bool = True) -> TablePublisher:
         """Publish `table` to all roles that match `of`, starting with the newest copy that one of them holds. A `Changed` with
-        the name of this table reports the content. From then on the table is open (`is_open`) and may be changed."""
+        the name of this table reports the content. From then on the table is open (`is_open`) and may be changed.
+        `opens_table` False: the actor adds to the copy first, and then calls `open_table`."""
         publisher = TablePublisher(table, epoch=self.epoch, is_open=False, limits=self._limits)
         self._publishers[table] = (publisher, of)
-        self._recoveries[table] = _Recovery(publisher, of)
+        self._recoveries[table] = _Recovery(publisher, of, opens_table=opens_table)
         return publisher
 
     # --- use
@@ -440,6 +442,8 @@ class TableExchange:
         for key, value in entries.items():
             recovery.publisher.put(key, value, now)
         changed = Changed(table=table, owner=owner, entries=entries, removed=(), is_snapshot=True)
+        if not recovery.opens_table:
+            return [changed]
         return [changed, *recovery.publisher.open(now)]
 
     def _settle(self, now: float) -> list[Effect]:

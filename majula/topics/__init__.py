@@ -8,6 +8,7 @@ Read in this order:
   the routes made from them.
 - `queue_groups`: which gateway, and which member there, gets a message of a queue group.
 - `retained`: the gateways' copies of the retained values. `versions`: which of two values is later.
+- `retaining`: the values on their way from a gateway to the topic manager. `retained_file`: all values on disk.
 - `retained_order`: which retained value of a topic is the last, on all nodes alike, and which node announces it.
 - `listing`: the list of topics for operators. `operations`: what clients can ask.
 """

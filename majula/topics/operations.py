@@ -7,6 +7,7 @@ from typing import Annotated, Any
 import msgspec
 
 from majula import roles
+from majula.errors import Unavailable
 from majula.operations import ListLimit, Operation, PatternText, TopicName
 from majula.wire import headers
 
@@ -112,6 +113,10 @@ class TopicsAnswer(msgspec.Struct, frozen=True):
     of: int
 
 
+class SaveRequest(msgspec.Struct, frozen=True):
+    """No parameters."""
+
+
 PUBLISH = Operation(
     name="topics.publish",
     summary="Publish a message to all subscribers of a topic. Each gets it at most once, in the order of its publisher.",
@@ -169,4 +174,14 @@ LIST = Operation(
     role=roles.TOPIC_MANAGER,
 )
 
-OPERATIONS = (PUBLISH, SUBSCRIBE, UNSUBSCRIBE, LIST)
+SAVE = Operation(
+    name="topics.save",
+    summary="Write the retained values to disk now, instead of within 5 s. `majula backup` does this first.",
+    request=SaveRequest,
+    answer=None,
+    idempotent=True,
+    errors=(Unavailable,),
+    role=roles.TOPIC_MANAGER,
+)
+
+OPERATIONS = (PUBLISH, SUBSCRIBE, UNSUBSCRIBE, LIST, SAVE)

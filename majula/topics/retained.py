@@ -3,9 +3,10 @@
 A message with `retain` goes to the subscribers at once, like any other. It also goes to the topic manager, which orders all
 retained values (`retained_order` has the rules between nodes) and publishes the newest one of each topic in the table
 `retained`. Every gateway holds the whole table and answers from it (`RetainedCopy`), even while the topic manager is away.
-After a restart, the topic manager recovers the table from the newest copy (`tables.exchange`).
+After a restart, the topic manager recovers the table from the newest copy (`tables.exchange`), and from its file
+(`retained_file`).
 
-A gateway keeps what it has sent until the topic manager has settled it (`Retaining`), and sends it again to the next one.
+A gateway keeps what it has sent until the topic manager has settled it (`retaining`), and sends it again to the next one.
 So an acknowledged value is not lost as long as one gateway lives. A value that is sent again keeps its place
 (`versions`), so it replaces no later one.
 
@@ -30,6 +31,9 @@ REMOVAL = "\n"
 
 RETAINED_BYTES = 64 * 1024 * 1024
 
+ENTRY_BYTES = 256
+"""The memory of a value in addition to its frame and topic. Without it, a million empty values would count as nothing."""
+
 # A search copies so many children of a node. That is faster than to share a list of them, and the node keeps nothing.
 _FEW_CHILDREN = 16
 
@@ -41,6 +45,10 @@ class RetainedSettings(msgspec.Struct, frozen=True):
     """The size limit of all retained values of all nodes together."""
     remote_policy: tuple[tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]], ...] = ()
     """Nodes, allow and deny of each rule."""
+    data_dir: str = ""
+    """The folder of the file. Without one, no file is touched."""
+    is_on_disk: bool = True
+    """Whether the values are kept in the file. If not, the file is deleted."""
 
 
 class RetainedValue(msgspec.Struct, frozen=True, array_like=True):
@@ -205,70 +213,3 @@ class _Tree:
         if self.order is None:
             self.order = list(self.children.values())
         return islice(self.order, len(self.order))
-
-
-class Retaining:
-    """The retained messages of a gateway that the topic manager has not settled yet.
-
-    Args:
-        limit: how many there can be.
-        limit_bytes: the size limit of their frames together. Beyond either limit the publisher gets `overloaded`.
-        window, window_bytes: how many, and how much, is sent before the first is settled. This keeps the outbox to the
-            topic manager far below its limit of 16 MiB.
-    """
-
-    def __init__(
-        self,
-        *,
-        limit: int = 4_096,
-        limit_bytes: int = 16 * 1024 * 1024,
-        window: int = 256,
-        window_bytes: int = 4 * 1024 * 1024,
-    ) -> None:
-        self._limit = limit
-        self._limit_bytes = limit_bytes
-        self._window = window
-        self._window_bytes = window_bytes
-        self._open: dict[int, tuple[str, bytes, bool]] = {}  # number -> topic, frame, is removal; in order of their numbers
-        self._bytes = 0
-        self._next = 1
-        self._sent = 0  # the highest number that was sent to the present topic manager
-
-    def add(self, topic: str, frame: bytes, *, is_removal: bool = False) -> int | None:
-        """Accept a message. Returns its number for `settled`; None: a limit is reached."""
-        if len(self._open) >= self._limit or (self._open and self._bytes + len(frame) > self._limit_bytes):
-            return None
-        number = self._next
-        self._next = self._next + 1
-        self._open[number] = (topic, b"" if is_removal else frame, is_removal)
-        self._bytes += len(self._open[number][1])
-        return number
-
-    def to_send(self) -> Iterator[tuple[int, str, bytes, bool]]:
-        """What to send now, in order, as (number, topic, frame, is removal). Each counts as sent when the next one is
-        requested. So stop at the first that is refused; it will be returned again."""
-        in_flight_bytes = 0
-        for number in tuple(islice(self._open, self._window)):
-            topic, frame, is_removal = self._open[number]
-            in_flight_bytes += len(frame)
-            if number <= self._sent:
-                continue
-            if in_flight_bytes > self._window_bytes and in_flight_bytes > len(frame):
-                return  # a single message is sent whatever its size
-            yield number, topic, frame, is_removal
-            self._sent = number
-
-    def settled(self, number: int) -> bool:
-        """The topic manager has stored or refused this message. False: the number is unknown."""
-        found = self._open.pop(number, None)
-        if found is None:
-            return False
-        self._bytes -= len(found[1])
-        return True
-
-    def restart(self) -> None:
-        """There is a new topic manager. Send everything again."""
-        self._sent = 0
-
-    def __len__(self) -> int:
-        return len(self._open)

@@ -14,8 +14,9 @@ store it without announcing it, so a record crosses each link once. If two nodes
 else the smaller id. If the announcing node leaves, the reachable node with the smallest id adopts its records after 1 s, the
 next one after 2 s if they are still not announced, and so on. The first one may lack a record, because it has just joined
 or has no room. In the meantime every node still has the record; only nodes that join then miss it for a moment. A node that
-restarts without gateways gets everything back from the nodes that have adopted it. It then announces its own records again, so
-that its rules decide who reads them, and not those of the adopter.
+restarts has the records of its file (`restore`), and gets later ones from the nodes that have adopted them. It then announces its
+own records again, so that its rules decide who reads them, and not those of the adopter. For the same reason it adopts a record
+of its file only when it has been linked for a while, and has not heard the record from its publisher.
 
 *A removal is a record, too.* Its key is the topic behind a line feed, and it is kept for 90 days. A node that comes back
 within that time with an older value drops it. A node that was cut off for longer brings its old value back. A removal is also
@@ -56,9 +57,9 @@ from majula.messages.base import DECODE_ERRORS
 from majula.tables.gathering import Changes
 from majula.tables.mesh import split_mesh_key
 from majula.topics.names import check_publish
-from majula.topics.retained import REMOVAL, RETAINED_BYTES, RetainedValue, place_of
+from majula.topics.retained import ENTRY_BYTES, REMOVAL, RETAINED_BYTES, RetainedValue, place_of
 from majula.topics.versions import sequence_limit
-from majula.wire.frames import PREFIX_BYTES, FrameReader, count_run, decode_header
+from majula.wire.frames import MESSAGE_PREFIX_BYTES, PREFIX_BYTES, decode_header, frame_span, pack_message
 from majula.wire.headers import RETAINED as RETAINED_FLAG
 from majula.wire.headers import Publish
 from majula.wire.sizes import SHARED_BYTES
@@ -79,8 +80,9 @@ _LEAST_LOG_SHARE = 1 / 16
 # What an entry takes in a log, in addition to its value and topic.
 _LOG_ENTRY_BYTES = 16
 ADOPT_S = 1.0
-# Memory of an entry in addition to its frame and topic. Without it, a million empty values would count as nothing.
-ENTRY_BYTES = 256
+
+# Restored records of other nodes are adopted when the linked nodes have announced none of them for this long.
+RESTORED_S = 5.0
 
 _SWEEP_S = 600.0
 # Records that the timer adopts or forgets at a time, and when it goes on. 100,000 at once would block the actor for a second.
@@ -89,7 +91,6 @@ _NEXT_PORTION_S = 0.01
 # Values without room that are tried again after each change. If there is more room than before, the timer tries the others.
 _RETRIES = 64
 _FULL_SHARE = 0.9
-_FRAME_BYTES = 1 << 30
 
 # These stand for the value of an `Unopened` record, and sort before any real one.
 _AWAITED = b""
@@ -114,11 +115,10 @@ class Unopened(msgspec.Struct, frozen=True):
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """The sequence that a gateway has chosen for a value or removal; 0: none."""
+    """The sequence that a gateway has chosen for a value or removal; see `NewValue`, which has the same fields."""
 
     sequence: int = 0
     is_informed: bool = False
-    """The gateway had the table then. So a record with a higher sequence was published at the same time or later, and wins."""
 
 
 _NO_PROPOSAL = Proposal()
@@ -172,6 +172,8 @@ class RetainedOrder:
         self._free_bytes = limit_bytes  # after the last change
         self._refused: tuple[str, int] | None = None  # topic and size of the last refused value, until it would fit
         self._orphans: dict[str, float] = {}  # topics whose record no node announces -> since when, oldest first
+        self._restored: dict[str, None] = {}  # topics whose record is another node's, and is known only from the file
+        self._restored_until = inf  # when they become orphans
         self._is_begun = False
         self._begun_at = -inf
         self._is_announcing = False
@@ -198,6 +200,29 @@ class RetainedOrder:
                 heappush(self._oldest, (order, topic))
             self._sequence = max(self._sequence, sequence)
         self._forget_oldest()
+        return self._take()
+
+    def restore(self, entries: Mapping[str, bytes], ages_s: Mapping[str, float], now: float) -> RetainedChanges:
+        """A part of the table as it was on disk. Call it after `load`, and before anything else.
+
+        The limit does not apply, because a lower limit is only for later values.
+
+        Args:
+            ages_s: for how long the removals were remembered before, by their keys.
+        """
+        for key, value in entries.items():
+            sequence, node = place_of(value)
+            order = (sequence, node, key.startswith(REMOVAL), value)
+            topic = key.removeprefix(REMOVAL)
+            record = self._records.get(topic)
+            if (record is not None and record.order >= order) or not self._is_allowed(node, topic):
+                continue
+            self._store(topic, order, now - ages_s.get(key, 0.0), is_kept=node == self._node)
+            self._sequence = max(self._sequence, sequence)
+            if node != self._node:
+                self._restored[topic] = None
+        if self._removals:
+            self._sweep_at = now + _SWEEP_S
         return self._take()
 
     def begin(self, now: float) -> RetainedChanges:
@@ -279,8 +304,12 @@ class RetainedOrder:
             # A node without others announces nothing, which would only store its values twice.
             self._is_announcing = True
             self._told |= {_key(t, r.order[2]): r.order[3] for t, r in self._records.items() if r.is_kept}
+        unheard = len(self._restored)
         for topic in touched:
             self._judge(topic, now, wall_us)
+        # A long log takes its time on a slow line, so the wait begins anew while restored records arrive.
+        if self._restored and self._nodes and (self._restored_until == inf or len(self._restored) < unheard):
+            self._restored_until = now + RESTORED_S
         if self._removals and self._sweep_at == inf:
             self._sweep_at = now + _SWEEP_S
         return self._done(now, wall_us)
@@ -298,6 +327,8 @@ class RetainedOrder:
 
     def timer(self, now: float, wall_us: int) -> RetainedChanges:
         """The deadline has come. Calls that are early or repeated do no harm."""
+        if now >= self._restored_until:
+            self._release_restored(now, wall_us)
         since = self._adopt_since(now)
         for topic in [topic for topic, at in islice(self._orphans.items(), _PORTION) if at <= since]:
             del self._orphans[topic]
@@ -319,7 +350,7 @@ class RetainedOrder:
 
     def next_deadline(self) -> float:
         """When to call `timer`; inf: not needed."""
-        return min(self._sweep_at, self._retry_at, self._adopt_at())
+        return min(self._sweep_at, self._retry_at, self._restored_until, self._adopt_at())
 
     # --- what there is
 
@@ -436,6 +467,7 @@ class RetainedOrder:
         best = max(announced)[0] if announced else None
         if best is not None and (record is None or best > record.order):
             self._orphans.pop(topic, None)
+            self._restored.pop(topic, None)
             _, publisher, is_removal, value = best
             is_open = value not in (_AWAITED, _REFUSED)
             if is_open and (is_removal or self._has_room(topic, len(value))):
@@ -455,12 +487,22 @@ class RetainedOrder:
         keepers = [node for order, node in announced if order in (record.order, (*place, _AWAITED))]
         if keepers:
             self._orphans.pop(topic, None)
+            self._restored.pop(topic, None)
             if record.is_kept and publisher != self._node and (publisher in keepers or min(keepers) < self._node):
                 self._store(topic, record.order, now, is_kept=False)
         elif ((*place, _REFUSED), publisher) in announced:
             self._drop(topic)  # its publisher has withdrawn the right to read it; an adopter cannot
-        elif self._is_begun and not record.is_kept:
+        elif self._is_begun and not record.is_kept and topic not in self._restored:
             self._orphans.setdefault(topic, now)
+
+    def _release_restored(self, now: float, wall_us: int) -> None:
+        """Make orphans of some restored records."""
+        for topic in [*islice(self._restored, _PORTION)]:
+            del self._restored[topic]
+            self._judge(topic, now, wall_us)
+        self._restored_until = inf
+        if self._restored:
+            self._restored_until = now + _NEXT_PORTION_S
 
     def _is_allowed(self, node: str, topic: str) -> bool:
         return node == self._node or self.may_publish(node, topic)
@@ -469,7 +511,10 @@ class RetainedOrder:
         """Whether this is a removal that may be forgotten, or a record that was replaced."""
         if not self._is_current(topic, order):
             return True
-        return _is_old(order, wall_us) and now >= max(self._records[topic].stored_at, self._begun_at) + REMOVAL_S
+        stored_at = self._records[topic].stored_at
+        if stored_at == -inf:  # It has come from the gateways, which do not know its age.
+            stored_at = self._begun_at
+        return _is_old(order, wall_us) and now >= stored_at + REMOVAL_S
 
     def _timeout_s(self) -> float:
         return ADOPT_S * (1 + sum(1 for node in self._nodes if node < self._node))
@@ -611,18 +656,16 @@ def _has_place(record: RetainedValue | Unopened, limit: int) -> bool:
 
 def _is_retained_frame(frame: bytes, topic: str) -> bool:
     """Whether this is exactly one retained message of the topic. Subscribers get these bytes as they are."""
-    chunk, spans = FrameReader(limit_bytes=_FRAME_BYTES).feed(frame)
-    if len(spans) != 1:
+    if len(frame) < PREFIX_BYTES:
         return False
-    start, body, end = spans[0]
-    if start != 0 or end != len(frame):
+    _, body, _ = frame_span(frame)
+    head = frame[PREFIX_BYTES:body]
+    if frame != pack_message(head, frame[body + MESSAGE_PREFIX_BYTES :]):
         return False
-    header = decode_header(chunk[start + PREFIX_BYTES : body])
-    return (
-        isinstance(header, Publish)
-        and (header.topic, header.flags, header.request, header.queue) == (topic, RETAINED_FLAG, 0, "")
-        and count_run(chunk, body, end) == 1
-    )
+    header = decode_header(head)
+    if not isinstance(header, Publish):
+        return False
+    return (header.topic, header.flags, header.request, header.queue) == (topic, RETAINED_FLAG, 0, "")
 
 
 _NOTHING: Mapping[str, tuple[_Order, str]] = {}

@@ -125,6 +125,24 @@ async def test_a_value_is_retained_until_a_message_without_a_payload_removes_it(
     assert await payloads(heard, 2) == [None, "end"]
 
 
+async def test_a_value_that_is_not_retained_is_an_error_of_the_next_flush_or_of_close(js, py):
+    script = """
+        const client = await connect(address, { token, onError: () => {} });
+        const errors = [];
+        for (const end of [() => client.flush(), () => client.close()]) {
+            await client.publish(name, new Uint8Array(500_000), { retain: true });
+            errors.push((await failure(end())).code);
+        }
+        await client.close();
+        return [errors, client.state.name];
+    """
+    await py.change_config({"limits": {"retained_bytes": "400 KiB"}})
+    try:
+        assert await js.run(script) == [["limit_reached"] * 2, "closed"]
+    finally:
+        await py.change_config({"limits": {"retained_bytes": None}})
+
+
 async def test_headers_stay_with_their_own_message(js, py, name):
     await js.connect()
     heard = await py.subscribe(f"{name}.out")

@@ -2,7 +2,7 @@
 
 Clients publish and remove values at random nodes. What a node announces reaches those that it is connected with after a while,
 in order; who is cut off is forgotten after a while, and heard of again. A topic manager that restarts has the copy of its
-gateways; a node that restarts has nothing. What must hold:
+gateways; a node that restarts has its file, which may be old or missing. What must hold:
 
 - a record never gives way to an older one at a node that remembers it: no value comes back, no removal is undone;
 - who publishes after having seen a value replaces it, whatever the clocks say;
@@ -18,8 +18,8 @@ from math import inf
 import msgspec
 
 from majula.tables.mesh import mesh_key
-from majula.topics.retained import REMOVAL, RetainedValue
-from majula.topics.retained_order import ENTRY_BYTES, HERE, RetainedChanges, RetainedOrder
+from majula.topics.retained import ENTRY_BYTES, REMOVAL, RetainedValue
+from majula.topics.retained_order import HERE, RetainedChanges, RetainedOrder
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import RETAINED, Publish
 from tests.simulation.network import Faults, Network, SimulationFailure
@@ -42,6 +42,7 @@ class _Node:
         self.limit_bytes = limit_bytes
         self.skew_us = world.net.random.randrange(-SKEW_US, SKEW_US)
         self.here: dict[str, bytes] = {}
+        self.saved = world.files.get(name, {})
         self.told: dict[str, bytes] = {}
         self.newest: dict[str, _Place] = {}
         self.began = 0
@@ -55,6 +56,8 @@ class _Node:
         self.heard: dict[str, dict[str, bytes]] = {}  # node -> what it announces, as it has come here
         self._armed = inf
         self.take(self.order.load(self.here))
+        self.take(self.order.restore(self.saved, {}, self.world.net.now))
+        self.saved = {}  # From now on, the gateways have more.
         self.take(self.order.begin(self.world.net.now))
 
     def wall_us(self) -> int:
@@ -141,6 +144,7 @@ class _World:
         self.is_quiet = False
         self.is_small = net.random.random() < 0.3
         self.limits = {node: net.random.choice((400, 800)) if self.is_small else 1 << 20 for node in NODES}
+        self.files: dict[str, dict[str, bytes]] = {}
         self.cuts: set[frozenset[str]] = set()
         self.lives = 0
         self.said = 0
@@ -152,7 +156,7 @@ class _World:
         net.at(0.5, self.fault)
 
     def boot(self, node: str) -> None:
-        """The node starts with nothing."""
+        """The node starts with what its file has."""
         self.lives += 1
         self.net.trace(f"BOOT    {node}")
         self.nodes.pop(node, None)
@@ -198,6 +202,8 @@ class _World:
             else:
                 self.net.trace(f"REMOVE  {node.name} {topic}")
                 node.remove(topic)
+            if random.random() < 0.2:
+                self.files[node.name] = dict(node.here)
         self.net.at(self.net.now + random.expovariate(5.0), self.change)
 
     def fault(self) -> None:

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 import msgspec
 
 from majula.messages.base import Message
-from majula.messages.tables import Retain, Retained
+from majula.messages.tables import NewValue, Retain, Retained
 from majula.tables.effects import Acknowledged, Changed, CompleteVersion, Unacknowledged
 from majula.tables.mesh import mesh_key, split_mesh_key
 from majula.tables.publisher import TablePublisher
@@ -35,8 +35,9 @@ from majula.topics.interest import (
     Interests,
     NodeInterest,
 )
-from majula.topics.retained import RETAINED, RetainedCopy, RetainedValue, Retaining
+from majula.topics.retained import RETAINED, RetainedCopy, RetainedValue
 from majula.topics.retained_order import RetainedOrder
+from majula.topics.retaining import Retaining, Unsettled
 from tests.simulation import node
 from tests.simulation.network import Network
 from tests.simulation.node import REGISTRY_S, Actor, Outcome, Plan, World
@@ -68,11 +69,10 @@ class _Gateway(Actor["_World"]):
         self.exchange.hold(RETAINED, of=TOPIC_MANAGER, is_backup=True)
         self.interests: Interests[int] = Interests(role)
         self.copy = RetainedCopy()
-        self.retaining = Retaining(limit=64, window=8)
+        self.retaining = Retaining(limit_bytes=20_000)
         self.waiting: dict[int, _Confirmation] = {}
         self.established: dict[str, int] = {}
         self.changes: dict[str, int] = {}  # own key -> number of its last change
-        self.retains: dict[int, str] = {}
         self.manager: str | None = None
         world.net.at(world.net.now + 0.01, self.change)
 
@@ -83,10 +83,10 @@ class _Gateway(Actor["_World"]):
             self.send_retains()
 
     def on_message(self, message: Message, sender: str) -> None:
-        if isinstance(message, Retained) and self.retaining.settled(message.number):
-            topic = self.retains.pop(message.number)
-            if not message.code:
-                self.world.settled(topic)
+        if isinstance(message, Retained):
+            for index, entry in enumerate(self.retaining.settle(message.number)):
+                if not message.refused.get(index, message.code):
+                    self.world.settled(entry.value.topic)
             self.send_retains()
 
     def on_changed(self, effect: Changed) -> None:
@@ -129,9 +129,7 @@ class _Gateway(Actor["_World"]):
         elif choice < 0.9:
             frame = f"{self.address} {net.steps}".encode()
             topic = net.random.choice(("a", "b", "c"))
-            number = self.retaining.add(topic, frame)
-            if number is not None:
-                self.retains[number] = topic
+            if self.retaining.add(Unsettled(session, 0, NewValue(topic, frame))):
                 self.send_retains()
         if net.random.random() < 0.2 and len(self.waiting) < 20:
             world.tokens += 1
@@ -157,8 +155,8 @@ class _Gateway(Actor["_World"]):
     def send_retains(self) -> None:
         if self.manager is None:
             return
-        for number, topic, frame, is_removal in self.retaining.to_send():
-            self.world.net.send(self.address, self.manager, Retain(number, topic, frame, is_removal))
+        for message in self.retaining.to_send():
+            self.world.net.send(self.address, self.manager, message)
 
 
 class _Router(Actor["_World"]):
@@ -264,12 +262,8 @@ class _TopicManager(Actor["_World"]):
 
     def _retain(self, message: Retain, sender: str) -> None:
         now = self.world.net.now
-        changes = self.order.put(message.topic, message.frame, now, int(now * 1e6))
-        if changes is None:
-            self.world.net.send(self.address, sender, Retained(message.number, "limit_reached"))
-            return
-        for topic, value in changes.here.items():
-            if value is not None:
+        for new in message.values:
+            for topic, value in self.order.put(new.topic, new.frame, now, int(now * 1e6)).here.items():
                 self.retained.put(topic, value, now)
         self.tokens += 1
         self.settling[self.tokens] = (sender, message.number)
@@ -277,7 +271,9 @@ class _TopicManager(Actor["_World"]):
 
     def on_token(self, effect: Acknowledged | Unacknowledged) -> None:
         sender, number = self.settling.pop(effect.token)
-        self.world.net.send(self.address, sender, Retained(number, "" if isinstance(effect, Acknowledged) else "unavailable"))
+        self.world.net.send(
+            self.address, sender, Retained(number, code="" if isinstance(effect, Acknowledged) else "unavailable")
+        )
 
 
 class _World(World):

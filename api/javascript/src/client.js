@@ -83,6 +83,7 @@ class Client extends Unproxied {
   #renewal;
   #watchesEnd = new AbortController();
   #callEnded = new Change();
+  #settledRetained = 0; // the count of retained values at the last flush
 
   /**
    * @param {Session} session
@@ -239,11 +240,20 @@ class Client extends Unproxied {
   /** @type {api.Client["flush"]} */
   async flush(options) {
     const { timeoutMs = ASK_MS, signal } = checkOptions(options, WAIT_OPTIONS);
+    const { retainedCount } = this.#topics;
     /** @param {number} number */
     const write = (number) => this.#session.ping(() => this.#requests.answer(number, () => undefined));
     // A later connection cannot confirm what was written to this one.
     if (this.#session.hasWrittenAll) await this.#requests.sendNow({ write }, { timeoutMs, signal });
     else await this.#requests.send({ write }, { timeoutMs, signal });
+    this.#settledRetained = retainedCount;
+    this.#throwNotRetained();
+  }
+
+  #throwNotRetained() {
+    const error = this.#session.notRetained;
+    this.#session.notRetained = undefined;
+    if (error) throw error;
   }
 
   /** @type {api.Client["renew"]} */
@@ -264,8 +274,18 @@ class Client extends Unproxied {
   }
 
   async close() {
-    if (this.#consumers.running.size) await this.#consumers.close(); // they need the connection to hand their messages back
-    await this.#session.close();
+    const isUnsettled = () => this.#topics.retainedCount !== this.#settledRetained;
+    // They need the connection to hand their messages back. This also marks the client as closing while it waits.
+    if (this.#consumers.running.size || isUnsettled()) await this.#consumers.close();
+    try {
+      if (this.#session.isOpen && isUnsettled()) await this.flush();
+    } catch (error) {
+      // Another call may have closed the client, after a flush of its own.
+      if (isUnsettled() || !(error instanceof ConnectionLost)) throw error;
+    } finally {
+      await this.#session.close();
+    }
+    this.#throwNotRetained();
   }
 
   [ASYNC_DISPOSE]() {

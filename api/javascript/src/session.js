@@ -62,6 +62,8 @@ export class Session {
   hasLongPoll = () => false;
   /** Whether the stopping gateway takes the calls of handlers. One of 0.3.0 would refuse them. */
   mayHandlersCall = false;
+  /** @type {MajulaError | undefined} The first refusal of a retained value that `flush` has not thrown yet. */
+  notRetained;
 
   /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "cached" | "closed"} */
   #phase = "waiting";
@@ -333,6 +335,7 @@ export class Session {
    * @param {string} method
    */
   refused(error, method) {
+    if ("not_retained" in error.detail) this.notRetained ??= error;
     if (method === "CLOSE") this.#farewell = error;
     // A denied SEND gets a receipt too. A new gateway denies repeated receipts where this client may not send: that is harmless.
     else if (error.code !== "permission_denied" || (method !== "SEND" && method !== "RECEIPT")) this.#reportRarely(error);

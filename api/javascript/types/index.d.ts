@@ -205,7 +205,13 @@ export interface Client extends AsyncDisposable {
     ...rest: {} extends Request<N> ? [request?: Request<N>, options?: AskOptions] : [request: Request<N>, options?: AskOptions]
   ): Promise<Answer<N>>;
 
-  /** Resolves when the gateway has read all that was written to this connection, or that waits for the next. */
+  /**
+   * Resolves when the gateway has read all that was written to this connection, or that waits for the next, and the retained values
+   * among that are stored.
+   *
+   * @throws LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but
+   *   is not retained.
+   */
   flush(options?: WaitOptions): Promise<void>;
 
   /**
@@ -232,6 +238,8 @@ export interface Client extends AsyncDisposable {
   /**
    * Ends the client. First its workers end as by `Consumer.stop`, while the rest of the client goes on. Then it writes what was
    * published, for 2 s at most. Open calls fail with ConnectionLost; handlers are cancelled.
+   *
+   * @throws MajulaError: a retained value is not stored, or not confirmed; see `flush`. The client is closed all the same.
    */
   close(): Promise<void>;
 }

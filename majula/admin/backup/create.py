@@ -1,7 +1,8 @@
 """`majula backup`: one archive of a node, running or stopped.
 
 It takes every file of the data directory but `LEFT_OUT`. The node replaces these files as a whole, so each is consistent.
-Stores and Raft groups are not like that: see `databases`. The command takes no lock, so it never keeps a node from starting.
+Stores, Raft groups and retained values are not like that: see `databases`. The command takes no lock,
+so it never keeps a node from starting.
 """
 
 from __future__ import annotations
@@ -53,6 +54,8 @@ from majula.store.operations import DEAD
 from majula.system import files
 from majula.system.files.atomic import NewFile
 from majula.system.terminal import is_terminal
+from majula.topics.retained_file import DAMAGED as DAMAGED_RETAINED_FILE
+from majula.topics.retained_file import FILE as RETAINED_FILE
 
 LEFT_OUT: Final = {
     LOCK: "it belongs to a process",
@@ -60,6 +63,9 @@ LEFT_OUT: Final = {
     "transfers": "they belong to files that the archive does not have",
     "authority/stamp-*": "its absence tells the authority of the restore",
     "raft": "an old file would make a member forget its votes; the archive has the keys of each group",
+    RETAINED_FILE: "the archive has a consistent copy under this name",
+    f"{RETAINED_FILE}-*": "they are part of that copy",
+    DAMAGED_RETAINED_FILE: "the node has taken from it what is readable",
     "stores/*.sqlite3": "the archive has a consistent copy under this name",
     "stores/*.sqlite3-wal": "it is part of that copy",
     "stores/*.reserve": "it only takes room",
@@ -218,6 +224,7 @@ class _Collector:
         if status is not None:
             self._manifest.missing += [f"changes that the node has only in memory: {one.text}" for one in status.unstored]
         databases = Databases(self._config, status)
+        self._add_retained(databases)
         self._add_stores(databases, without)
         self._add_groups(databases, without)
         self._writer.finish()
@@ -274,6 +281,16 @@ class _Collector:
                     self._manifest.missing.append(f"{shown(path)}: {error.strerror}")
                 return
             self._writer.add(entry, copy)
+
+    def _add_retained(self, databases: Databases) -> None:
+        if not self._config.retained_on_disk:
+            return
+        if failure := databases.save_retained():
+            self._manifest.missing.append(f"the retained values that the node has only in memory: {failure}")
+        if os.path.exists(self._data_dir / RETAINED_FILE):
+            with self._copying("the retained values", f"{archive.DATA}/{RETAINED_FILE}") as copy:
+                if damage := databases.copy_retained(copy):
+                    self._manifest.missing.append(f"some retained values: {damage}")
 
     def _add_stores(self, databases: Databases, without: tuple[str, ...]) -> None:
         configured = {store.name: store.engine for store in with_dead_letters(self._config.stores)}

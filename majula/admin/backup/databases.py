@@ -1,4 +1,4 @@
-"""Consistent copies of the stores and Raft groups of a node, for `majula backup`. All methods block.
+"""Consistent copies of the stores, Raft groups and retained values of a node, for `majula backup`. All methods block.
 
 A running node makes them itself. The files of a stopped one are copied first and then opened, so they stay as they are.
 Each copy is read back as a whole.
@@ -11,7 +11,7 @@ import errno
 import os
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
@@ -29,13 +29,15 @@ from majula.errors import DiskFull, MajulaError, Unavailable
 from majula.raft import operations as raft
 from majula.raft.restore import read_member, verify_file
 from majula.raft.store import FILE, Damaged
-from majula.sqlite_file import HEADER_BYTES, has_broken_end, log_of
+from majula.sqlite_file import FAILURES, HEADER_BYTES, has_broken_end, is_damage, log_of
 from majula.storage import not_stored
 from majula.store.backup import find_damage
-from majula.store.file import FAILURES, StoreFile, foreign_log_of, is_damage
+from majula.store.file import StoreFile, foreign_log_of
 from majula.store.lineage import as_backup
 from majula.store.operations import accept_command
 from majula.system import files
+from majula.topics import operations as topics
+from majula.topics.retained_file import RetainedFile
 from majula.wire.backup import START, pack_name, pack_part
 
 STORES: Final = "stores"
@@ -101,6 +103,42 @@ class Databases:
                 out.write(pack_name(group.group))
             voters = verify_file(copy).members.ids or group.peers  # a member that was just restored has no list yet
         return tuple(sorted(voters)), _BROKEN_LOG.format(log=log_of(original)) if has_broken_log else ""
+
+    def save_retained(self) -> str:
+        """Let a running node write the latest changes of its retained values. Returns why its disk refuses that, if it does."""
+
+        async def save(client: Client) -> str:
+            try:
+                await client.ask(topics.SAVE, topics.SaveRequest())
+            except Unavailable as error:
+                return str(error.detail.get("write_failure", ""))
+            return ""
+
+        # A node that cannot be asked writes them all the same, so its file lacks only the last seconds.
+        with suppress(MajulaError):
+            if self._is_running():
+                return self._ask(save)
+        return ""
+
+    def copy_retained(self, copy: Path) -> str:
+        """Copy the retained values, and return what is wrong as `copy_store` does."""
+        original = self._data_dir / copy.name
+        scratch = Path(mkdtemp(dir=copy.parent), copy.name)
+        with _explained(scratch.parent, original.parent):
+            try:
+                _copy_closed(original, scratch)
+            except Unavailable:
+                # A running node has written meanwhile, so it will not do that again for some seconds.
+                files.remove(log_of(scratch))
+                _copy_closed(original, scratch)
+            with closing(RetainedFile(scratch)) as file:
+                saved = file.read()
+            # The free pages of the original may have values that were removed.
+            with closing(RetainedFile(copy)) as file:
+                file.write(saved.records, is_whole=True)
+        if saved.damage:
+            return f"{original} is damaged ({saved.damage}). The node keeps the readable ones at its next start"
+        return ""
 
     def _is_running(self) -> bool:
         return background.pid_of(self._data_dir) is not None

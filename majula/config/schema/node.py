@@ -637,6 +637,14 @@ class NodeConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = "separate" if CAN_FORK_ROLES else "single"
     majula_servers: Annotated[tuple[Gateway, ...], meta("The gateways of the node.", shown="one entry, port 18080")] = ()
     limits: Annotated[Limits, meta("Limits of all gateways. A gateway can override them.", applies="at_once")] = Limits()
+    retained_on_disk: Annotated[
+        bool,
+        meta(
+            "Whether retained values are kept in the data directory, so that they survive a restart. With `false`, the node"
+            " deletes their file, and has them only in memory.",
+            applies="at_once",
+        ),
+    ] = True
     tokens: Annotated[
         tuple[DeclaredToken, ...],
         meta("Tokens of clients, in addition to those that `majula token create` makes.", applies="at_once"),

@@ -13,7 +13,7 @@ from majula.messages.config import AnnounceClaims, ClaimsFound, FindClaims, Stor
 from majula.messages.operations import Caller, OperationRequest, SessionEnded
 from majula.messages.routing import ClientIdClaim, Granted, Refused, Release
 from majula.messages.supervision import Ping, RoleEntry, Roles
-from majula.messages.tables import Ask, Retain, Retained, Snapshot
+from majula.messages.tables import Ask, NewValue, Retain, Retained, Snapshot
 from majula.routing import operations as routing
 from majula.routing.sessions import SESSIONS
 from majula.rpc.services import NODE_SERVICES
@@ -56,9 +56,9 @@ def test_router_answers_alone_and_its_parent_sees_its_death(actor_system, place)
 
 def test_topic_manager_answers_alone_and_its_parent_sees_its_death(actor_system, place):
     manager = Alone(actor_system, "topic_manager", TopicManagerActor, place)
-    assert actor_system.ask(manager.address, Retain(1, "a", b"frame"), TIMEOUT_S) == Retained(1)
+    assert actor_system.ask(manager.address, Retain(1, [NewValue("a", b"frame")]), TIMEOUT_S) == Retained(1)
 
-    actor_system.tell(manager.address, Retain(2, "a", b"", is_removal=True))
+    actor_system.tell(manager.address, Retain(2, [NewValue("a", b"")]))
     assert actor_system.listen(TIMEOUT_S) == Retained(2)
     assert actor_system.ask(manager.address, Ping(1), TIMEOUT_S).statistics["retained_removals"] == 1
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 
 from majula.messages.supervision import ChildSpec
-from majula.messages.tables import Retain
+from majula.messages.tables import NewValue, Retain
 from majula.tables.mesh import mesh_key
 from majula.topics.interest import INTEREST
 from majula.topics.retained import RetainedSettings
@@ -23,7 +23,7 @@ async def test_sealed_value_is_opened_when_an_older_reader_comes_and_sealed_when
     async with ControlRig(tmp_path / "r", manager, ChildSpec(role=ROUTER, actor=ROUTER_PROBE), heard=(ROUTER,)) as rig:
         await rig.ready(INTEREST)
         rig.put(ROUTER, MESH_RETAINED, mesh_key("sensor", HERE), b"")
-        rig.say(ONE, ROLE, Retain(1, "door", SECRET))
+        rig.say(ONE, ROLE, Retain(1, [NewValue("door", SECRET)]))
         assert SECRET not in (await rig.until_held(ROUTER, NODE_RETAINED, lambda entries: "door" in entries))["door"]
         rig.put(ROUTER, MESH_RETAINED, mesh_key("friend", HERE), b"")
         await rig.until_held(ROUTER, NODE_RETAINED, lambda entries: SECRET in entries["door"])

@@ -12,7 +12,7 @@ import pytest
 import pytest_asyncio
 
 from majula.messages.supervision import ChildSpec
-from majula.messages.tables import Retain, Retained
+from majula.messages.tables import NewValue, Retain, Retained
 from majula.tables.mesh import mesh_key
 from majula.topics.interest import INTEREST, MESH_INTEREST, NODE_INTEREST, SUBSCRIPTIONS, Interest, Interests, NodeInterest
 from majula.topics.operations import LIST, TopicLine, TopicsAnswer, TopicsRequest
@@ -74,8 +74,8 @@ async def test_what_another_node_wants_is_acknowledged_when_every_gateway_has_it
 async def test_a_value_is_retained_at_every_gateway_when_it_is_settled_and_shared_once_another_node_is_there(
     rig: ControlRig,
 ) -> None:
-    rig.say(ONE, ROLE, Retain(7, "a", b"frame"))
-    assert await rig.hears(ONE, Retained) == Retained(7, "")
+    rig.say(ONE, ROLE, Retain(7, [NewValue("a", b"frame")]))
+    assert await rig.hears(ONE, Retained) == Retained(7)
     for gateway in GATEWAYS:
         assert retained(await rig.until_held(gateway, RETAINED, lambda entries: "a" in entries), "a") == b"frame"
     assert set(await rig.until_held(ROUTER, NODE_RETAINED, bool)) == {HERE}
@@ -105,14 +105,14 @@ async def test_retained_values_survive_a_sigkill_of_the_topic_manager(tmp_path: 
         assert await rig.confirmed(ROUTER, MESH_INTEREST, mesh_key("n2", "=far"), FAR_WANT)
         codes = []
         for number in range(1, 69):
-            rig.say(ONE, ROLE, Retain(number, f"t.{number}", b"x" * 1_000_000))
-            codes.append((await rig.hears(ONE, Retained)).code)
-        assert codes == [""] * 67 + ["limit_reached"]
+            rig.say(ONE, ROLE, Retain(number, [NewValue(f"t.{number}", b"x" * 1_000_000)]))
+            codes.append((await rig.hears(ONE, Retained)).refused)
+        assert codes == [{}] * 67 + [{0: "limit_reached"}]
         began = time.monotonic()
         await rig.recovered(ROLE, rig.kill(ROLE))
         assert await rig.confirmed(TWO, SUBSCRIPTIONS, *wanted("x", TWO)), "so it has heard of the new topic manager"
-        rig.say(TWO, ROLE, Retain(1, "t.1", b"", is_removal=True))
-        assert await rig.hears(TWO, Retained) == Retained(1, "")
+        rig.say(TWO, ROLE, Retain(1, [NewValue("t.1", b"")]))
+        assert await rig.hears(TWO, Retained) == Retained(1)
         record_recovery(ROLE, "SIGKILL with 64 MiB retained", time.monotonic() - began, request.node.nodeid)
         await rig.recovered(ONE, rig.kill(ONE))  # it comes back empty, and gets everything from who has regained it
         await rig.until_held(ONE, RETAINED, lambda held: set(held) == {f"{REMOVAL}t.1", *(f"t.{n}" for n in range(2, 68))})

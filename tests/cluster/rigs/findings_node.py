@@ -11,6 +11,7 @@ from msgspec.structs import force_setattr
 
 from majula import findings, shedding
 from majula.actors.identity import renewal
+from majula.actors.io import retained_saver
 from majula.actors.proxy import actor as proxy
 from majula.actors.proxy import reconciler
 from majula.actors.raft import member
@@ -63,6 +64,7 @@ if __name__ == "__main__":
     force_setattr(SupervisorSettings(children=()).budget, "retry_s", 2.0)  # all supervisors share this default
     replace(telemetry, TICK_S=0.25)
     replace(machine_watch, _TICK_S=0.25, _PAUSE_FACTOR=10, _FILES_PAUSE_S=0.0, _INSTALLATION_PAUSE_S=0.0, _STALLED_S=2.0)
+    replace(retained_saver, SAVE_S=0.25)
     replace(shedding, _FINDING_S=1.0)
     if counter := os.environ.get("KILL_COUNTER"):  # a control group needs rights that the tests may lack
         replace(memory, kill_counter=lambda root: Path(counter))

@@ -265,6 +265,35 @@ async def token_is_revoked_on_a_full_disk(stage):
     (disk / "filler").unlink()
 
 
+@scene(
+    Expected(findings.DISK_FULL, "runner", "data is full"),
+    Expected(findings.RETAINED_NOT_SAVED, "topic_manager", "retained.sqlite3 cannot be written"),
+)
+async def value_is_retained_on_a_full_disk(stage):
+    disk = stage.disk(kib=8_192)
+    client = await (await stage.start(stage.node(parent=disk))).connect()
+    yield
+    small_disk.fill(disk / "filler")
+    await client.publish("door", "open", retain=True, ack=True)
+    yield
+    (disk / "filler").unlink()
+
+
+@scene(
+    Expected(findings.RETAINED_FILE_DAMAGED, "topic_manager", "retained.sqlite3.damaged"),
+    without={STARTED: "a node that has restarted numbers its events anew"},
+)
+async def file_of_the_retained_values_is_damaged_while_the_node_is_down(stage):
+    node = await stage.start(stage.node())
+    yield
+    await node.stop()
+    (node.data_dir / "retained.sqlite3").write_bytes(b"garbage" * 1_000)
+    await start_again(node)
+    await node.until(lambda: "retained_file_damaged" in {line["code"] for line in node.said(STARTED)})
+    yield
+    (node.data_dir / "retained.sqlite3.damaged").unlink()
+
+
 @scene(Expected(findings.DISK_NEARLY_FULL, "runner", "of 32 MiB are free"))
 async def disk_is_nearly_full(stage):
     disk = stage.disk(kib=32_768)

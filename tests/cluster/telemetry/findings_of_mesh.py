@@ -12,6 +12,7 @@ import pytest
 
 from majula import findings
 from majula.election.operations import JOIN, ElectionJoinRequest
+from majula.errors import LimitReached
 from majula.identity.files import init_authority
 from majula.testing import free_ports
 from majula.transfer.operations import START, TransferStartRequest
@@ -34,6 +35,8 @@ async def publisher_without_ack_fills_the_retained_values(stage):
     yield
     for topic in ("first", "second"):
         await client.publish(topic, bytes(5_000), retain=True)
+    with pytest.raises(LimitReached):
+        await client.flush()
     yield
     await client.publish("first", b"", retain=True)
 

@@ -151,8 +151,8 @@ def test_a_new_value_is_later_than_what_its_gateway_has_seen_whatever_the_clock_
     see(gateway, ahead, b"1")
     client = gateway.follower()
     client.publish("a", b"2", flags=RETAIN)
-    (message,) = gateway.switch.session_changes.values_to_send()
-    assert message.sequence == ahead + 1
+    (message,) = gateway.switch.session_changes.publishers.retaining.to_send()
+    assert message.values[0].sequence == ahead + 1
     assert client.headers()[-1] == Publish("a", flags=RETAIN, version=version_of(ahead + 1, "n1"))
 
 
@@ -170,8 +170,9 @@ def test_the_topic_manager_learns_which_values_were_published_before_the_table_c
     client, changes = gateway.node.client(), gateway.switch.session_changes
     client.publish("a", b"1", flags=RETAIN)
     changes.clock.table_arrived()
-    client.publish("a", b"2", flags=RETAIN)
-    assert [message.is_informed for message in changes.values_to_send()] == [False, True]
+    client.publish("b", b"2", flags=RETAIN)
+    (message,) = changes.publishers.retaining.to_send()
+    assert [value.is_informed for value in message.values] == [False, True]
 
 
 def test_a_client_cannot_choose_a_version() -> None:

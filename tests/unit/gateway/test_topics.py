@@ -391,36 +391,6 @@ def test_a_client_whose_answers_pile_up_is_cut_off() -> None:
     assert client.was_ended
 
 
-def test_a_retained_publish_waits_for_the_topic_manager() -> None:
-    client = Node().client()
-    client.publish("a", b"1", b"2", flags=RETAIN, request=3)
-    assert client.frames() == []
-    ((number, topic, frame, is_removal),) = client.switch.session_changes.retaining.to_send()
-    assert (topic, is_removal) == ("a", False)
-    assert frame == encode_frame(Publish("a", flags=RETAINED), encode_run([b"2"]))
-    client.switch.session_changes.retained_settled(number, "", client.node.now)
-    client.node.settle()
-    assert client.headers() == [Ack(3, "accepted")]
-
-
-def test_a_retained_value_that_is_refused_is_an_error_to_its_publisher() -> None:
-    client = Node().client()
-    client.publish("a", b"1", flags=RETAIN)
-    ((number, *_),) = client.switch.session_changes.retaining.to_send()
-    client.switch.session_changes.retained_settled(number, "limit_reached", client.node.now)
-    client.node.settle()
-    (answer,) = client.headers()
-    assert isinstance(answer, Error)
-    assert (answer.code, answer.method) == ("limit_reached", "PUBLISH")
-
-
-def test_an_empty_retained_publish_removes_the_value() -> None:
-    client = Node().client()
-    client.publish("a", b"", flags=RETAIN)
-    ((_, _, _, is_removal),) = client.switch.session_changes.retaining.to_send()
-    assert is_removal
-
-
 def kept(topic: str, *, sequence: int = 1, size: int = 1) -> tuple[str, bytes]:
     """An entry of the table of retained values, and so of the frame that a subscriber gets."""
     frame = encode_frame(Publish(topic, flags=RETAINED), encode_run([b"k" * size]))

@@ -225,7 +225,7 @@ class Node:
 
 def _deadline_of_chores(switch: Switch) -> float:
     parts = (switch.local_requests, switch.messages, switch.outgoing_requests, switch.mesh_ingress, switch.follows)
-    return min(part.next_deadline() for part in parts)
+    return min(switch.session_changes.publishers.stalls_at, *(part.next_deadline() for part in parts))
 
 
 class _LocalTables:

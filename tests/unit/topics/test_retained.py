@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from majula.topics.names import matches
-from majula.topics.retained import REMOVAL, RetainedCopy, RetainedValue, Retaining
+from majula.topics.retained import REMOVAL, RetainedCopy, RetainedValue
 from tests.unit.traced_bytes import traced_bytes
 
 TOPIC = st.lists(st.sampled_from(["a", "b", "", "$SYS"]), min_size=1, max_size=3).map(".".join)
@@ -117,64 +117,3 @@ def test_passing_topics_leave_nothing_in_a_table_that_was_searched() -> None:
             copy.apply({str(number): b""}, [str(number - 1)])
 
     assert traced_bytes(pass_by) < 20_000
-
-
-def test_retained_publishes_are_sent_in_order_and_once() -> None:
-    retaining = Retaining()
-    assert [retaining.add(topic, b"x") for topic in "abc"] == [1, 2, 3]
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["a", "b", "c"]
-    assert list(retaining.to_send()) == []
-
-
-def test_publish_whose_sending_was_refused_comes_again() -> None:
-    retaining = Retaining()
-    for topic in "abc":
-        retaining.add(topic, b"x")
-    for _, topic, _, _ in retaining.to_send():
-        if topic == "b":
-            break
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["b", "c"]
-
-
-def test_only_a_window_is_sent_before_the_first_is_settled() -> None:
-    retaining = Retaining(window=2)
-    for topic in "abc":
-        retaining.add(topic, b"x")
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["a", "b"]
-    assert retaining.settled(1)
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["c"]
-
-
-def test_only_so_many_bytes_are_sent_before_the_first_is_settled_but_one_always_is() -> None:
-    retaining = Retaining(window_bytes=10)
-    for topic, size in (("a", 20), ("b", 6), ("c", 6)):
-        retaining.add(topic, b"x" * size)
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["a"]
-    retaining.settled(1)
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["b"]
-    retaining.settled(2)
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["c"]
-
-
-def test_everything_unsettled_is_sent_to_the_next_topic_manager() -> None:
-    retaining = Retaining()
-    for topic in "abc":
-        retaining.add(topic, b"x")
-    list(retaining.to_send())
-    retaining.settled(2)
-    retaining.restart()
-    assert [topic for _, topic, _, _ in retaining.to_send()] == ["a", "c"]
-
-
-def test_publishes_beyond_the_limits_are_refused() -> None:
-    few, small = Retaining(limit=1), Retaining(limit_bytes=3)
-    assert [few.add("a", b"x"), few.add("b", b"x")] == [1, None]
-    assert [small.add("a", b"xx"), small.add("b", b"xx")] == [1, None]
-
-
-def test_settling_twice_has_no_effect() -> None:
-    retaining = Retaining()
-    retaining.add("a", b"x")
-    assert retaining.settled(1)
-    assert not retaining.settled(1)
-    assert len(retaining) == 0

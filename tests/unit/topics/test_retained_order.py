@@ -14,8 +14,8 @@ from majula.routing.replicas import StateLog
 from majula.routing.settings import RouterSettings
 from majula.tables.mesh import mesh_key
 from majula.topics import retained_order
-from majula.topics.retained import REMOVAL, RetainedValue
-from majula.topics.retained_order import ADOPT_S, ENTRY_BYTES, HERE, REMOVAL_S, Proposal, RetainedChanges, RetainedOrder
+from majula.topics.retained import ENTRY_BYTES, REMOVAL, RetainedValue
+from majula.topics.retained_order import ADOPT_S, HERE, REMOVAL_S, RESTORED_S, Proposal, RetainedChanges, RetainedOrder
 from majula.wire.frames import encode_frame
 from majula.wire.headers import RETAINED, Publish
 from tests.unit.topics.retained_values import WALL, frame
@@ -36,9 +36,12 @@ class Keeper:
 
     Args:
         former: the table of its topic manager's former life.
+        saved, ages_s: what its file has.
     """
 
-    def __init__(self, node: str = "n1", *, limit_bytes: int = 1 << 20, former: dict[str, bytes] | None = None) -> None:
+    def __init__(
+        self, node: str = "n1", *, limit_bytes: int = 1 << 20, former: dict[str, bytes] | None = None, saved=None, ages_s=None
+    ) -> None:
         self.node = node
         self.order = RetainedOrder(node, limit_bytes=limit_bytes)
         self.here: dict[str, bytes] = dict(former or {})
@@ -46,6 +49,7 @@ class Keeper:
         self.mesh: dict[str, bytes] = {}
         self.now = 0.0
         self.take(self.order.load(self.here))
+        self.take(self.order.restore(saved or {}, ages_s or {}, 0.0))
         self.take(self.order.begin(0.0))
 
     def take(self, changes: RetainedChanges) -> None:
@@ -587,3 +591,67 @@ def test_values_of_a_gateway_that_had_no_table_yet_win_in_their_order_though_its
     propose(keeper, 1, b"first", is_informed=False)
     propose(keeper, 2, b"second")
     assert keeper.here == {"a": record("a", WALL + 52, "n1", b"second")}
+
+
+# --- records from the file
+
+
+def test_later_record_wins_between_the_file_and_the_gateways() -> None:
+    former = {"a": record("a", 2, "n1"), "b": record("b", 1, "n1"), REMOVAL + "c": removal(2, "n1"), "d": record("d", 1, "n1")}
+    saved = {"a": record("a", 1, "n1"), "b": record("b", 2, "n1"), "c": record("c", 1, "n1"), REMOVAL + "d": removal(2, "n1")}
+    kept = {"a": former["a"], "b": saved["b"], REMOVAL + "c": removal(2, "n1"), REMOVAL + "d": removal(2, "n1")}
+    assert Keeper(former=former, saved=saved).here == kept
+
+
+def test_later_value_and_removal_of_another_node_win_over_the_file() -> None:
+    keeper = Keeper(saved={topic: record(topic, WALL, "n1") for topic in "abc"})
+    keeper.hears(far("n2", "a", record("a", WALL + 1, "n2")) | far("n2", "b", removal(WALL + 1, "n2"), is_removal=True))
+    assert keeper.values() == {"a": record("a", WALL + 1, "n2"), "c": record("c", WALL, "n1")}
+    assert keeper.told.keys() == {HERE, "c"}
+
+
+def test_new_value_wins_over_the_file_although_the_clock_has_gone_back() -> None:
+    keeper = Keeper(saved={"a": record("a", WALL, "n1", b"old")})
+    keeper.put("a", b"new", wall_us=1)
+    assert keeper.here == {"a": record("a", WALL + 1, "n1", b"new")}
+
+
+def test_file_is_restored_whatever_its_age_and_the_limit() -> None:
+    saved = {"a": record("a", 1, "n1"), "b": record("b", 1, "n2")}
+    keeper = Keeper(limit_bytes=1, saved=saved)
+    keeper.waits(1_000 * DAY_S)
+    assert keeper.here == saved
+
+
+def test_file_gives_no_value_of_a_node_that_may_not_publish_it() -> None:
+    order = RetainedOrder("n1")
+    order.may_publish = lambda node, topic: topic == "a"
+    assert order.restore({topic: record(topic, 1, "n2") for topic in "ab"}, {}, 0.0).here.keys() == {"a"}
+
+
+def test_days_of_a_removal_before_the_restart_count() -> None:
+    saved = {REMOVAL + topic: removal(1, "n1") for topic in "ab"}
+    keeper = Keeper(saved=saved, ages_s={REMOVAL + "a": 89 * DAY_S})
+    keeper.waits(DAY_S - 1_000)
+    assert keeper.here == saved
+    keeper.waits(1_000)
+    assert keeper.here.keys() == {REMOVAL + "b"}
+
+
+def test_restored_value_of_another_node_is_not_announced_before_its_publisher_could_be_heard() -> None:
+    """Its publisher may seal it, and this node would announce it by its own rules."""
+    saved = {topic: record(topic, 1, "n3") for topic in "abc"}
+    keeper = Keeper(saved=saved)
+    keeper.waits(3_600)
+    keeper.hears({mesh_key("n2", HERE): b""})
+    for topic in "ab":
+        keeper.waits(RESTORED_S - 0.1)
+        keeper.waits(0)
+        keeper.hears(far("n3", topic, saved[topic]))
+    assert keeper.told.keys() == {HERE}
+
+    assert keeper.order.next_deadline() == keeper.now + RESTORED_S
+    keeper.waits(RESTORED_S)
+    keeper.waits(ADOPT_S * 1.01)
+    assert keeper.told.keys() == {HERE, "c"}
+    assert keeper.order.next_deadline() == inf

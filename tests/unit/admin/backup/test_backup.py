@@ -42,6 +42,7 @@ from majula.runner.exits import BAD_ARCHIVE, BAD_CONFIG, CANNOT_WRITE, INCOMPLET
 from majula.signaling.forward_proxy import ProxyVariables
 from majula.store.lineage import is_backup
 from majula.system import files
+from majula.topics.retained_file import DAMAGED, FILE, RetainedFile
 from tests.named import REPOSITORY
 from tests.small_disk import mounted
 from tests.statuses import node_status
@@ -100,6 +101,8 @@ def test_each_kind_of_file_is_taken_or_named_as_left_out(data: Path) -> None:
     documented = [word for row in table.splitlines()[2:] for word in row.split("|")[1].split("`")[1::2]]
     names = {name.replace("*", "x") + "x" * name.endswith("/") for name in (*FILES, *CACHES, *documented)}
     names |= {"of/a/later/feature", "stores/old.sqlite3.damaged-1", ".hidden"}
+    with closing(RetainedFile(data / "retained.sqlite3")) as file:
+        file.write({}, is_whole=True)
     for name in names:
         if not (data / name).exists():
             (data / name).parent.mkdir(parents=True, exist_ok=True)
@@ -111,9 +114,29 @@ def test_each_kind_of_file_is_taken_or_named_as_left_out(data: Path) -> None:
     taken = {name.removeprefix("data/") for name in entries_of(Path("a.tar").read_bytes())}
     there = {str(path.relative_to(data)) for path in data.rglob("*") if path.is_file()}
     left = {name.partition("/")[0] for name in there - taken}
-    assert left == {"node.lock", "flight", "transfers", "raft", "authority", ".proxies.json.123.0a1b2c3d"}
+    assert left == {"node.lock", "flight", "transfers", "raft", "authority", ".proxies.json.123.0a1b2c3d", DAMAGED}
     for name in there - taken:
         assert any(fnmatchcase(name, pattern) or name.startswith(f"{pattern}/") for pattern in LEFT_OUT), name
+
+
+def test_archive_has_the_retained_values_of_a_killed_node_and_no_trace_of_removed_ones(data: Path, tmp_path: Path) -> None:
+    with closing(RetainedFile(tmp_path / FILE)) as file:
+        file.write({"door": b"open", "code": b"the code is 4711" * 1_000}, is_whole=True)
+        file.write({"code": None})
+        for name in (FILE, f"{FILE}-wal"):
+            shutil.copy(tmp_path / name, data)
+    backup(BackupOptions("a.tar"))
+    assert b"4711the" not in Path("a.tar").read_bytes()
+    Path("copy").write_bytes(entries_of(Path("a.tar").read_bytes())[f"data/{FILE}"])
+    with closing(RetainedFile(Path("copy"))) as file:
+        assert file.read().records == {"door": b"open"}
+
+
+def test_damaged_file_of_retained_values_makes_the_archive_incomplete(data: Path) -> None:
+    (data / FILE).write_bytes(b"garbage" * 1_000)
+    refused = refusal(backup, BackupOptions("a.tar"))
+    assert refused.code == INCOMPLETE
+    assert f"some retained values: {data / FILE} is damaged" in refused.reason
 
 
 def test_each_path_of_the_configuration_is_a_file_that_is_taken_or_a_known_folder() -> None:
