@@ -40,6 +40,7 @@ Read in this order:
 - `javascript`  the JavaScript client beside nats.js, over WebSocket; `javascript_player.mjs` is each side of a case.
 - `payloads`    what objects, models and text cost beside their bare codecs; each side is a `payloads_player`.
 - `blocking`    a publication of the blocking client beside paho-mqtt; a miss exits with 1.
+- `retained`    the CPU of a retained value beside Mosquitto, and the bytes that a node writes for changing ones.
 - `users`       5,000 users with signed tokens connect, and return after a restart; `users_player.mjs` plays them.
 - `crowd/`      5,000 clients under bursts, arrivals and a restart, beside nats-server, and 2,000 followers; a miss exits with 1.
 - `before`      an earlier commit beside this checkout and the peers, in one run; each `turn` measures some of its `rows`.

@@ -36,6 +36,7 @@ from benchmarks import (
     proxy,
     raft,
     raftfailover,
+    retained,
     scope,
     signaling,
     slow,
@@ -91,6 +92,7 @@ _QUESTIONS = {
     "javascript": javascript,
     "payloads": payloads,
     "blocking": blocking,
+    "retained": retained,
     "users": users,
     "crowd": crowd,
     "routine": routine,
@@ -192,6 +194,8 @@ def render(file: Path) -> str:
             return payloads.render(msgspec.json.decode(text, type=payloads.PayloadsRun))
         case "blocking":
             return blocking.render(msgspec.json.decode(text, type=blocking.BlockingRun))
+        case "retained":
+            return retained.render(msgspec.json.decode(text, type=retained.RetainedRun))
         case "users":
             return users.render(msgspec.json.decode(text, type=users.UsersRun))
         case "crowd":

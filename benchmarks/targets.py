@@ -333,6 +333,8 @@ KCP_CPU = Target(title="bytes per CPU second / the better TCP's", must=0.2)
 
 BLOCKING_CPU = Target(title="CPU of a blocking publication / paho-mqtt's", must=1.0, goal=0.33, is_ceiling=True)
 
+RETAINED_CPU = Target(title="CPU of the servers for a retained value / Mosquitto's", goal=2.0, is_ceiling=True)
+
 HTTP_PUBLICATION = Target(title="requests/s: a publication / a bare aiohttp handler", must=0.5)
 
 PROXY = (
