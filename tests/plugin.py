@@ -22,6 +22,7 @@ from tests.crashes import STATE_LOG, CrashCheck, unwatch_log, watch_log
 from tests.forks.plugin import Forks
 from tests.node_starts import NodeStarts
 from tests.parts import Parts
+from tests.repeats import FailureNotes
 from tests.skips import SkipCheck
 from tests.systems.selection import Selection
 from tests.waiting import TIMEOUT_S
@@ -79,6 +80,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Selection())
     if os.environ.pop("CHECK_SKIPS", ""):  # workers, and runs that a test starts, must not inherit it
         config.pluginmanager.register(SkipCheck())
+    if folder := os.environ.pop("FAILED_TESTS", ""):  # nor this
+        config.pluginmanager.register(FailureNotes(Path(folder)))
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
