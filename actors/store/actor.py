@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import nullcontext, suppress
 from math import inf
 from pathlib import Path
@@ -12,9 +12,10 @@ from typing import Any, Final
 import msgspec
 from thespian.actors import ActorAddress
 
-from majula import findings
+from majula import findings, roles
 from majula.actors.io.nats import NatsConnection
 from majula.actors.io.own_client import connect_own
+from majula.actors.io.waiting import until_set
 from majula.actors.store.capture import Capture
 from majula.actors.store.fetches import Fetches
 from majula.actors.store.forward import Forwarder, Target
@@ -22,6 +23,7 @@ from majula.actors.store.forward_targets import MeshTarget, StreamTarget
 from majula.actors.store.functions import StoreFunctions
 from majula.actors.store.handover import Handover
 from majula.actors.store.jetstream import JetStreamEngine
+from majula.actors.store.listener import Listener
 from majula.actors.store.other_engine import OtherEngine
 from majula.actors.store.retry import Retry
 from majula.actors.store.scheduler import Scheduler
@@ -35,16 +37,17 @@ from majula.api.sdk.state import State
 from majula.errors import Conflict, Draining, InvalidRequest, MajulaError, Unavailable
 from majula.findings import Finding
 from majula.inventory import store_entry
-from majula.messages.base import Message
+from majula.messages.base import Address, Message, Role
 from majula.messages.config import CountWaiting
 from majula.messages.operations import Caller
-from majula.messages.store import DescribeStore, StoreDescribed
+from majula.messages.store import CATCH_UP_S, AwaitCapture, CaptureAwaited, DescribeStore, StoreDescribed
 from majula.operations import Operation
 from majula.store import offers
 from majula.store import operations as declared
-from majula.store.engine import Contents, Delivery, Engine
+from majula.store.engine import Contents, Delivery, Engine, Record
 from majula.store.log_pages import ScanAnswer
 from majula.store.operations import AcceptLossAnswer, AcceptLossRequest, FetchRequest, NewMessage, StoreLine, Verb
+from majula.store.records import record_bytes
 from majula.store.settings import StoreRoleSettings
 from majula.store.worker_ids import identify
 from majula.wire.headers import JSON, RAW
@@ -53,6 +56,8 @@ from majula.wire.values import Encoded
 
 _LOOK_S: Final = 1.0
 _READY_S: Final = 1.0  # a start waits so long for the gateway, so that a node that is ready usually has its stores
+_LISTEN_S: Final = 3.0  # and so long for its capture, so that the answer to a change that adds one comes after it has begun
+_LAST_CAPTURES_S: Final = 2.0  # of the 5 s in which the role must stop
 _CALLS: Final = 8_192  # under way, waiting fetches included
 _DESCRIBE_S: Final = 4.0
 _LAST_FETCHES_S: Final = 1.0
@@ -66,12 +71,30 @@ _SERIES: Final = 20  # consumers with metrics of their own
 
 
 class StoreActor(MajulaActor):
-    """Role `store:NAME`. Any change of its settings restarts it."""
+    """Role `store:NAME`. A change of its settings restarts it.
+
+    A store that captures would miss publications meanwhile. So it keeps its capture, and only closes and opens all else.
+    """
 
     config_type = StoreRoleSettings
     ends_its_host = True
 
     async def on_start(self, config: StoreRoleSettings) -> None:
+        self._has_engine = asyncio.Event()
+        self._changing = asyncio.Lock()
+        self._change: asyncio.Task[None] | None = None
+        self._capture = Capture(self._store_captured, record_bytes=record_bytes(config.store.name, config.message_bytes))
+        self.spawn(self._capture.write(), name="store.capture")
+        self._listener: Listener | None = None
+        self._has_last_publication = False
+        await self._open(config)
+        if config.store.capture:
+            self._listener = Listener(self, config, self._capture)
+            await until_set(self._listener.is_ready, _LISTEN_S)
+
+    async def _open(self, config: StoreRoleSettings) -> None:
+        """Start everything but the capture."""
+        self._tasks: list[asyncio.Task[None]] = []
         self._config = config
         self._store = config.store
         self._client: Client | None = None
@@ -90,15 +113,22 @@ class StoreActor(MajulaActor):
         self._handover = Handover(self.node_id, config.own_stores)
         self._engine = self._start_engine()
         self._other_engine = OtherEngine(Path(config.data_dir, "stores"), self._store, self._engine)
-        self.spawn(self._other_engine.look(), name="store.other_engine")
+        self._spawn(self._other_engine.look(), name="store.other_engine")
         self._functions = StoreFunctions(self._store, self._engine, message_bytes=config.message_bytes, bury=self._bury)
         self._fetches = Fetches(self._functions)
-        self._capture = Capture(self._store, self._functions.store, record_bytes=self._functions.record_bytes)
-        self.spawn(self._capture.write(), name="store.capture")
+        self._capture.record_bytes = self._functions.record_bytes
+        self._has_engine.set()
         if self._store.schedules:
             await self._start_scheduler()
-        self._watching = self.spawn(self._watch(), name="store.watch")
-        await asyncio.wait([self.spawn(self._offer(), name="store.offer")], timeout=_READY_S)
+        self._watching = self._spawn(self._watch(), name="store.watch")
+        self._offering = self._spawn(self._offer(), name="store.offer")
+        await asyncio.wait([self._offering], timeout=_READY_S)
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None], *, name: str) -> asyncio.Task[None]:
+        """Run a task that ends with the present settings."""
+        task = self.spawn(coroutine, name=name)
+        self._tasks.append(task)
+        return task
 
     def _start_engine(self) -> Engine:
         folder = Path(self._config.data_dir, "stores")
@@ -107,10 +137,10 @@ class StoreActor(MajulaActor):
         entry = store_entry(Path(self._config.data_dir), self._store.name)
         forwards_in_mesh = bool(self._store.forward) and self._config.nats is None
         engine = SqliteEngine(folder / f"{self._store.name}.sqlite3", self._store, entry, spares_disk=forwards_in_mesh)
-        self.spawn(engine.run(), name="store.sqlite")
+        self._spawn(engine.run(), name="store.sqlite")
         if self._store.forward:
             self._forwarder = Forwarder(self._store, engine, self._target(), self._bury_forwarded)
-            self.spawn(self._forwarder.run(), name="store.forward")
+            self._spawn(self._forwarder.run(), name="store.forward")
         return engine
 
     async def _start_scheduler(self) -> None:
@@ -118,7 +148,7 @@ class StoreActor(MajulaActor):
         queue = f"{self._config.nats.site}/{self._store.name}" if self._config.nats else ""
         self._scheduler = Scheduler(self._engine, node=self.node_id, record_bytes=self._functions.record_bytes, queue=queue)
         await self._scheduler.load(self._store.schedules)
-        self.spawn(self._scheduler.run(), name="store.schedules")
+        self._spawn(self._scheduler.run(), name="store.schedules")
 
     def _target(self) -> Target:
         if self._config.nats is not None:
@@ -128,8 +158,33 @@ class StoreActor(MajulaActor):
     def _connect_nats(self) -> NatsConnection:
         assert self._config.nats is not None
         connection = NatsConnection(self._config.nats, name=f"{self.node_id} {self.role}")
-        self.spawn(connection.run(), name="store.nats")
+        self._spawn(connection.run(), name="store.nats")
         return connection
+
+    def on_settings(self, config: StoreRoleSettings) -> None:
+        # After any other change, the supervisor restarts this actor.
+        if self._listener is not None and config.fixed_part() == self._config.fixed_part():
+            self._change = self.spawn(self._reopen(config, self._listener), name="store.reopen")
+
+    def settings_in_force(self) -> Awaitable[None] | None:
+        return self._change
+
+    async def _reopen(self, config: StoreRoleSettings, listener: Listener) -> None:
+        async with self._changing:
+            if config == self._config:
+                return  # `config` repeats the settings to each role that starts
+            listener.config = config
+            await self._close()
+            await self._open(config)
+        await listener.update()
+
+    def on_role(self, role: Role, address: Address | None, incarnation: int) -> None:
+        if self._listener is not None and roles.is_gateway(role):
+            self._listener.on_gateway(role, is_running=address is not None)
+
+    async def _store_captured(self, batch: list[Record]) -> object:
+        await self._has_engine.wait()
+        return await self._functions.store(batch)
 
     async def on_quiesce(self, deadline: float) -> None:
         """Finish the open fetches.
@@ -137,6 +192,8 @@ class StoreActor(MajulaActor):
         The answers of the last fetches must pass the gateway before that drains. A stuck engine does not hold up the stop.
         """
         self._is_stopping.set()
+        if self._listener is not None:
+            self._listener.is_stopping = True
         with suppress(MajulaError, TimeoutError):
             async with asyncio.timeout(_LAST_FETCHES_S):
                 await self._fetches.finish()
@@ -144,16 +201,37 @@ class StoreActor(MajulaActor):
                     await self._client.flush()
 
     async def on_drain(self, deadline: float) -> None:
+        # The gateways have drained, so they confirm no further publication.
+        if self._listener is not None:
+            self._has_last_publication = await self._listener.finish()
         if not self._engine.problem:
             await self._capture.flush()
 
     async def on_stop(self) -> None:
+        if self._listener is not None:
+            # No drain comes before a restart of this role alone. And a drain may have run out of time, or have found no engine.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LAST_CAPTURES_S):
+                    await self._listener.finish()
+                    await self._capture.flush()
+                    if self._has_last_publication:
+                        await self._listener.note_complete()
+            await self._listener.close()
+        async with self._changing:
+            await self._close()
+
+    async def _close(self) -> None:
+        """End what `_open` has started."""
         self._is_stopping.set()
         self._watching.cancel()  # it would report the closed client as a problem
+        self._offering.cancel()
         if self._client is not None:
             await self._client.close()
+        self._has_engine.clear()
         await self._other_engine.leave()
         await self._engine.close()
+        for task in self._tasks:
+            task.cancel()
 
     # --- the functions
 
@@ -176,15 +254,9 @@ class StoreActor(MajulaActor):
             except MajulaError as error:
                 self._not_offered = f"it cannot be offered: {error.message}"
                 await asyncio.sleep(_LOOK_S)
-        if self._store.capture:
-            self.spawn(self._capture.listen(client), name="store.listen")
-            if self._store.engine == "sqlite":
-                await self._capture.has_listened.wait()
 
     def _on_state(self, state: State) -> None:
-        if state.name == "slow":
-            self._capture.note_loss(state)
-        else:
+        if state.name != "slow":
             self._is_connected = state.name == "connected"
 
     def _handler(self, kind: type[Any], function: Callable[[Any], Awaitable[object]]) -> Callable[[Encoded], Awaitable[object]]:
@@ -390,7 +462,8 @@ class StoreActor(MajulaActor):
         problem = self._engine.problem or self._unmeasured
         if problem and not self._functions.health.is_of_requests(problem):
             yield findings.STORE_UNAVAILABLE(problem, subject="engine")
-        if self._not_offered or not self._is_connected:
+        # A gateway that drains sends this client away, while the store may still write captured publications.
+        if (self._not_offered or not self._is_connected) and not self._is_stopping.is_set():
             yield findings.STORE_UNAVAILABLE(self._not_offered or "it is not connected to its gateway", subject="gateway")
         yield from self._functions.health.failures(self.loop.time())
         if self._functions.problem:
@@ -408,6 +481,16 @@ class StoreActor(MajulaActor):
             self.spawn(self._describe(message.number, sender), name="store.describe")
         elif isinstance(message, CountWaiting):
             self.spawn(self._count_waiting(message.number, sender), name="store.count")
+        elif isinstance(message, AwaitCapture):
+            self.spawn(self._await_capture(message.number, sender), name="store.await_capture")
+
+    async def _await_capture(self, number: int, sender: ActorAddress) -> None:
+        # Publishers would wait in vain for an engine that does not work.
+        if self._listener is not None and not self._engine.problem:
+            with suppress(MajulaError, TimeoutError):
+                async with asyncio.timeout(CATCH_UP_S):
+                    await self._listener.catch_up()
+        self.send(sender, CaptureAwaited(number))
 
     async def _count_waiting(self, number: int, sender: ActorAddress) -> None:
         self.send(sender, await self._other_engine.count(number))

@@ -1,27 +1,25 @@
-"""Append ordinary publications to a store. Their publishers do not wait, so what cannot be stored is lost, and counted."""
+"""Append ordinary publications to a store. Most publishers do not wait, so what cannot be stored is lost, and counted."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Awaitable, Callable
 from itertools import count
 from math import inf
 from typing import Final
 
-from majula.api.sdk.client import Client
 from majula.api.sdk.message import Message
 from majula.api.sdk.payloads import unwrap_bytes
 from majula.api.sdk.state import State
 from majula.errors import LimitReached, MajulaError, NotNow, TooLarge
 from majula.store import records
 from majula.store.engine import Record
-from majula.store.operations import MAX_MESSAGES, PREFIX
-from majula.store.settings import StoreSettings
+from majula.store.operations import MAX_MESSAGES
 
 _WAITING_BYTES: Final = 16 << 20
+_BEHIND_BYTES: Final = _WAITING_BYTES // 4  # the rest is for publications that the gateways have confirmed already
 _OVERHEAD_BYTES: Final = 256  # of a record in memory
 _BATCH_BYTES: Final = 1 << 20
 _AGAIN_S: Final = 0.5
@@ -29,27 +27,27 @@ _PROBLEM_S: Final = 60.0  # for so long a loss is a finding in the node's status
 
 
 class Capture:
-    """Stores the publications on a store's topics. The owner spawns `listen` and `write`.
+    """Stores the publications on a store's topics. The owner spawns `write`, and a `Listener` calls `take`.
 
     Args:
         store: appends records, like `Engine.append`.
     """
 
-    def __init__(self, settings: StoreSettings, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:
-        self._settings = settings
+    def __init__(self, store: Callable[[list[Record]], Awaitable[object]], *, record_bytes: int) -> None:
         self._store = store
-        self._record_bytes = record_bytes
+        self.record_bytes = record_bytes
         self._loop = asyncio.get_running_loop()
         self._ids = map(f"{secrets.token_urlsafe(9)}.{{:012}}".format, count())  # an append may have to be repeated
         self._waiting: deque[Record] = deque()
         self._waiting_bytes = 0
         self._has_work = asyncio.Event()
         self._is_idle = asyncio.Event()
+        self._has_taken_batch = asyncio.Event()
         self._lost_at = -inf
         self._reason = ""  # of the last loss
         self._gap_at = -inf
-        self._deaf = ""  # why it has no subscription just now
-        self.has_listened = asyncio.Event()
+        self.deafness = ""
+        """Why the store has no subscription just now."""
         self.stored = 0
         """Publications that were stored since the start."""
         self.lost = 0
@@ -61,7 +59,7 @@ class Capture:
     def problem(self) -> str:
         """Why publications are lost, or were within the last minute."""
         is_recent = self._loop.time() - self._lost_at < _PROBLEM_S
-        return self._deaf or (f"captured messages were lost: {self._reason}" if is_recent else "")
+        return self.deafness or (f"captured messages were lost: {self._reason}" if is_recent else "")
 
     @property
     def warning(self) -> str:
@@ -86,38 +84,15 @@ class Capture:
         self._lost_at = self._loop.time()
         self._reason = reason
 
-    async def listen(self, client: Client) -> None:
-        """Subscribe until cancelled. Of the nodes that offer one stream, one is elected, which keeps the order."""
-        while True:
-            try:
-                if self._settings.engine == "sqlite":
-                    async with self._subscribed(client, queue=""):
-                        await asyncio.Event().wait()
-                group = PREFIX + self._settings.name
-                async with client.election(group, candidate=client.node_id) as duty, self._subscribed(client, queue=group):
-                    await duty.lost()
-            except MajulaError as error:
-                self._deaf = f"nothing is captured: {error.message}"
-                await asyncio.sleep(_AGAIN_S)
-                self._deaf = ""
-
-    @asynccontextmanager
-    async def _subscribed(self, client: Client, *, queue: str) -> AsyncIterator[None]:
-        async with AsyncExitStack() as stack:
-            for pattern in self._settings.capture:
-                subscription = await client.subscribe(pattern, self._take, queue=queue)
-                stack.push_async_callback(subscription.unsubscribe)
-            self.has_listened.set()
-            yield
-
-    def _take(self, publication: Message) -> None:
+    def take(self, publication: Message) -> None:
+        """Queue a publication for `write`."""
         if self._waiting_bytes > _WAITING_BYTES:
             self._lose(1, "they came faster than the store took them")
             return
         encoding, data = unwrap_bytes(publication.encoding, publication.data)
         message = records.message_of(publication.topic, encoding, data, publication.headers, next(self._ids))
         try:
-            record = records.record_of(message, self._record_bytes)
+            record = records.record_of(message, self.record_bytes)
         except MajulaError as error:
             self._lose(1, error.message)
             return
@@ -139,6 +114,12 @@ class Capture:
         """Return when nothing waits."""
         await self._is_idle.wait()
 
+    async def catch_up(self) -> None:
+        """Return when little waits."""
+        while self._waiting_bytes > _BEHIND_BYTES:
+            self._has_taken_batch.clear()
+            await self._has_taken_batch.wait()
+
     def _next_batch(self) -> list[Record]:
         batch: list[Record] = []
         size = 0
@@ -146,6 +127,7 @@ class Capture:
             batch.append(self._waiting.popleft())
             size += _size(batch[-1])
         self._waiting_bytes -= size
+        self._has_taken_batch.set()
         return batch
 
     async def _append(self, batch: list[Record]) -> None:

@@ -79,6 +79,16 @@ class StoreRoleSettings(msgspec.Struct, frozen=True, kw_only=True):
     nats: NatsSettings | None = None
     """How the role connects to NATS; None: the store needs no connection."""
 
+    def fixed_part(self) -> StoreRoleSettings:
+        """Return the settings whose change restarts the role. A store that captures applies the others by itself."""
+        store = self.store
+        if not store.capture:
+            return self
+        # In a queue group, old and new patterns that overlap would take turns, so they cannot be subscribed side by side.
+        patterns = store.capture if store.engine == "nats" else (">",)
+        fixed = StoreSettings(name=store.name, engine=store.engine, capture=patterns)
+        return StoreRoleSettings(store=fixed, data_dir=self.data_dir, socket=self.socket)
+
 
 class CatalogSettings(msgspec.Struct, frozen=True):
     """The settings of the role `stores`: all stores of the node, by name."""

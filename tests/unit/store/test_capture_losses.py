@@ -8,7 +8,7 @@ from majula.api.sdk import State
 
 @pytest.fixture
 async def capture():
-    return Capture(settings=None, store=None, record_bytes=1_000)  # it neither subscribes nor appends here
+    return Capture(store=None, record_bytes=1_000)  # it does not append here
 
 
 async def test_a_loss_between_nodes_is_a_warning_and_not_counted_as_lost(capture):

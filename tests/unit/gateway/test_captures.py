@@ -1,0 +1,101 @@
+"""What a gateway does for the stores that capture."""
+
+from types import SimpleNamespace
+
+from majula.actors.gateway.captures import GatewayCaptures
+from majula.gateway.captures import Captures
+from majula.gateway.settings import GatewaySettings
+from majula.wire.headers import Ack
+from tests.unit.gateway.clients import subscriber
+from tests.unit.gateway.world import Node
+
+CAPTURES = {"doors": ("doors.*",), "readings": ("sensors.>",)}
+
+
+class FakeGateway:
+    role = "gateway:1"
+
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.loop = SimpleNamespace(time=lambda: self.now)
+        self.gaps: list[str] = []
+
+    def event(self, name: str, *, store: str, reason: str) -> None:
+        self.gaps.append(store)
+
+
+def test_gateway_waits_for_each_store_that_captures():
+    captures = GatewayCaptures(FakeGateway(), GatewaySettings(port=1, captures=CAPTURES))
+    captures.note_begun("doors")
+    assert not captures.have_begun.is_set()
+    captures.note_begun("readings")
+    assert captures.have_begun.is_set()
+
+
+def test_gateway_waits_neither_without_captures_nor_after_a_restart_of_its_own():
+    for settings in (GatewaySettings(port=1), GatewaySettings(port=1, captures=CAPTURES, unstored=b"ready")):
+        assert GatewayCaptures(FakeGateway(), settings).have_begun.is_set()
+
+
+async def test_store_that_does_not_start_is_reported_and_the_gateway_serves():
+    gateway = FakeGateway()
+    captures = GatewayCaptures(gateway, GatewaySettings(port=1, captures=CAPTURES))
+    captures.note_begun("doors")
+    gateway.now = 4.0
+    await captures.wait()
+    assert captures.have_begun.is_set()
+    assert gateway.gaps == ["readings"]
+
+
+def captures_of(node: Node) -> Captures:
+    captures = node.switches[0].captures
+    captures.apply_settings(GatewaySettings(port=1, captures=CAPTURES))
+    return captures
+
+
+def test_confirmed_publisher_is_held_while_the_stores_are_a_window_behind():
+    node = Node()
+    captures = captures_of(node)
+    publisher = node.client()
+    calls = []
+    captures.ask_stores = lambda: calls.append("asked")
+    for number in (1, 2, 3):
+        publisher.publish("chat", bytes(800_000), request=number)
+        publisher.publish("sensors.roof", bytes(800_000))
+    assert (publisher.session.backpressure, calls) == (None, [])
+
+    publisher.publish("sensors.roof", bytes(800_000), request=4)
+    assert (publisher.session.backpressure, calls) == (None, ["asked"])
+
+    publisher.publish("sensors.roof", bytes(800_000), request=5)
+    publisher.publish("sensors.roof", bytes(800_000), request=6)
+    publisher.session.take_backpressure()(lambda: calls.append("released"))
+    assert "released" not in calls
+    captures.caught_up(captures.pending_bytes)
+    assert calls[-1] == "released"
+
+
+def test_drained_gateway_refuses_only_confirmed_publications_on_captured_topics():
+    node = Node()
+    reader = subscriber(node, ">", pattern=True)
+    publisher = node.client()
+    captures_of(node).close(node.now)
+    publisher.publish("sensors.roof", b"refused", request=1)
+    publisher.publish("sensors.roof", b"unconfirmed")
+    publisher.publish("chat", b"other", request=2)
+    node.settle()
+    refusal, answer = publisher.headers()
+    assert (refusal.request, refusal.code, answer) == (1, "draining", Ack(2, "accepted"))
+    assert reader.messages() == [b"unconfirmed", b"other"]
+
+
+def test_gateway_is_not_idle_until_the_others_have_read_its_publications():
+    node = Node(gateways=2)
+    switch = node.switches[0]
+    captures_of(node).close(node.now)
+    _, (peer,), _ = switch.take_dirty(node.now)
+    (ping,) = peer.outbox.take(1_000, node.now)
+    assert not switch.is_idle()
+    switch.egress.answer(peer, ping, node.now)
+    node.settle()
+    assert switch.is_idle()
