@@ -6,6 +6,7 @@ import pytest
 
 from majula import roles
 from majula.actors.gateway import admission
+from majula.actors.gateway.captures import GatewayCaptures
 from majula.gateway.accounts import ANYBODY
 from majula.gateway.exchange import Exchange
 from majula.gateway.session import ConnectRequest
@@ -26,6 +27,7 @@ class Gateway(LocalGateway):
         self.claims = {}
         self.admissions = {}
         self.tables = LocalTables(self)
+        self.captures = GatewayCaptures(self, self.settings)
         self.admission = admission.SessionAdmission(self)
         self.admission.role_changed(roles.ROUTER, is_running=True)
 

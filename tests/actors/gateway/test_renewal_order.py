@@ -6,6 +6,7 @@ import msgspec
 
 from majula import roles
 from majula.actors.gateway.admission import SessionAdmission
+from majula.actors.gateway.captures import GatewayCaptures
 from majula.auth import TokenEntry, digest_of, make_token
 from majula.auth.book import encode_entry
 from majula.election.operations import JOIN, ElectionJoinRequest
@@ -29,6 +30,7 @@ class Gateway(LocalGateway):
         self.switch.accounts.is_open = False
         self.sent = []
         self.tables = LocalTables(self)
+        self.captures = GatewayCaptures(self, self.settings)
         self.admission = SessionAdmission(self)
         self.switch.renewals.begin = self.admission.renew
 
