@@ -6,7 +6,6 @@ Answers come by callback, not by a future, because the first frames of a follow 
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -69,18 +68,20 @@ class Buffered(NamedTuple):
 
     entry: LogEntry | None
     cursor_before: str
-    size_bytes: int
+    bytes_before: int
 
 
 class Buffer:
-    """The messages and gaps that wait. The event loop adds them, and any thread of a synchronous program may take them."""
+    """The messages and gaps that wait. The event loop adds them, and any thread of a synchronous program may take them.
+
+    It has no lock: a signal handler that interrupts the holder and uses the client would wait for a loop that waits for the lock.
+    """
 
     def __init__(self, cursor: str) -> None:
         self.end_cursor = cursor
         """The place after everything that was received."""
         self._items: deque[Buffered] = deque()
-        self._bytes = 0
-        self._lock = threading.Lock()
+        self._added_bytes = 0
 
     def __len__(self) -> int:
         return len(self._items)
@@ -88,38 +89,42 @@ class Buffer:
     @property
     def cursor(self) -> str:
         """The place after everything that was taken."""
-        with self._lock:
-            return self._items[0].cursor_before if self._items else self.end_cursor
+        end_cursor = self.end_cursor  # Read later, it could be past an item that has just been added.
+        first = self._first()
+        return end_cursor if first is None else first.cursor_before
 
     @property
     def is_full(self) -> bool:
-        return len(self._items) >= MAX_BUFFERED or self._bytes >= MAX_BUFFERED_BYTES
+        first = self._first()
+        if first is None:
+            return False
+        return len(self._items) >= MAX_BUFFERED or self._added_bytes - first.bytes_before >= MAX_BUFFERED_BYTES
 
     def add(self, batch: FollowedBatch, size_bytes: int) -> None:
-        with self._lock:
-            if batch.gap:
-                self._items.append(Buffered(None, self.end_cursor, 0))
-            for entry in batch.messages:
-                share_bytes = size_bytes // len(batch.messages)
-                self._items.append(Buffered(entry, self.end_cursor, share_bytes))
-                self._bytes += share_bytes
-                self.end_cursor = entry.cursor
-            self.end_cursor = batch.cursor or self.end_cursor
+        if batch.gap:
+            self._items.append(Buffered(None, self.end_cursor, self._added_bytes))
+        for entry in batch.messages:
+            self._items.append(Buffered(entry, self.end_cursor, self._added_bytes))
+            self._added_bytes += size_bytes // len(batch.messages)
+            self.end_cursor = entry.cursor
+        self.end_cursor = batch.cursor or self.end_cursor
 
     def take(self) -> Buffered | None:
-        with self._lock:
-            if not self._items:
-                return None
-            self._bytes -= self._items[0].size_bytes
+        try:
             return self._items.popleft()
+        except IndexError:
+            return None
 
     def discard(self) -> None:
-        """Drop everything that waits. `cursor` stays before it."""
-        with self._lock:
-            if self._items:
-                self.end_cursor = self._items[0].cursor_before
-            self._items.clear()
-            self._bytes = 0
+        """Drop everything that waits, after the end of the feed. `cursor` stays before it."""
+        self.end_cursor = self.cursor
+        self._items.clear()
+
+    def _first(self) -> Buffered | None:
+        try:
+            return self._items[0]
+        except IndexError:
+            return None
 
 
 class _Phase(Enum):

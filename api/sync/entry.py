@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import atexit
+import logging
 import os
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future
 from contextlib import contextmanager
 from functools import partial
 from types import TracebackType
@@ -28,7 +29,11 @@ from majula.api.sync.session import open_sessions
 from majula.api.sync.thread import LoopThread, join_callbacks
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
 
+_log = logging.getLogger("majula.sdk")
+
 THREADS = 16
+
+_POLL_S = 0.005
 
 _registered_in = os.getpid()
 """The process that has last registered `_close_all`."""
@@ -102,24 +107,48 @@ async def _connected(client: AsyncClient) -> AsyncClient:
     return await client
 
 
+class _Attempt:
+    """One thread's attempt to connect. Others poll it, because a signal handler could leave the lock of a future taken."""
+
+    def __init__(self) -> None:
+        self.client: Client | None = None
+        self.error: MajulaError | None = None
+        self._thread_id = threading.get_ident()
+
+    def wait(self) -> Client:
+        """Return the client, or raise the error of the attempt."""
+        while self.client is None:
+            if self.error is not None:
+                raise self.error
+            if self._thread_id == threading.get_ident():  # it would wait for itself
+                raise ConnectionLost("the client is not connected yet: this signal handler has interrupted its first use")
+            time.sleep(_POLL_S)
+        return self.client
+
+
 class _PerProcess(Client):
     """Stands for another client in each process."""
 
     def __init__(self, start: Callable[..., Client]) -> None:
         self._start = start
-        self._by_pid: dict[int, Future[Client]] = {}  # no lock: one from before a fork may be held, or unknown to gevent
+        self._by_pid: dict[int, _Attempt] = {}  # no lock: one from before a fork may be held, or unknown to gevent
         self._closed_in = 0
 
     def __getattr__(self, name: str) -> Any:
-        if name not in ("_async", "_thread"):  # what all methods work with
+        if name not in ("_async", "_thread", "_inbox"):  # what all methods work with
             raise AttributeError(name)
         return getattr(self._own(), name)
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._closed_in = os.getpid()
         attempt = self._by_pid.get(self._closed_in)
-        if attempt is not None and attempt.exception() is None:
-            attempt.result().__exit__(kind, error, trace)
+        if attempt is None:
+            return
+        try:
+            client = attempt.wait()
+        except MajulaError:  # it has failed, or `_own` closes its client after this signal handler
+            return
+        client.__exit__(kind, error, trace)
 
     def close(self) -> None:
         self.__exit__(None, None, None)
@@ -137,16 +166,19 @@ class _PerProcess(Client):
         if attempt is None:
             if pid == self._closed_in:
                 raise ConnectionLost("the client is closed")
-            new: Future[Client] = Future()
-            attempt = self._by_pid.setdefault(pid, new)
-            if attempt is new:
-                try:
-                    new.set_result(self._start())
-                except BaseException as error:
+            new = _Attempt()
+            try:
+                attempt = self._by_pid.setdefault(pid, new)
+                if attempt is new:
+                    new.client = self._start()
+            except BaseException as error:
+                if self._by_pid.get(pid) is new:
                     del self._by_pid[pid]
-                    new.set_exception(error if isinstance(error, MajulaError) else ConnectionLost("connecting was interrupted"))
-                    raise
-        return attempt.result()
+                new.error = error if isinstance(error, MajulaError) else ConnectionLost("connecting was interrupted")
+                raise
+            if pid == self._closed_in:  # while it was connecting
+                self.close()
+        return attempt.wait()
 
 
 @contextmanager
@@ -176,7 +208,10 @@ def _close_all() -> None:
             client._finish_running(max(0.0, until - time.monotonic()))
     finally:
         for client in list(open_sessions):
-            client.close()
+            try:
+                client.close()
+            except MajulaError as error:  # no caller is left to get it, and the other clients must be closed too
+                _log.error("close.failed error=%s", error)
     join_callbacks(until)
 
 

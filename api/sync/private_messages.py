@@ -121,4 +121,4 @@ class PrivateMessages(Requests):
         Raises:
             InvalidRequest: `on_message` has set a callback.
         """
-        return self._iterated(self._async.messages())
+        return self._private_messages()

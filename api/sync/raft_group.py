@@ -15,6 +15,7 @@ from majula.api.sdk.raft_group import TypedAnswer, TypedChange, TypedKey
 from majula.api.sdk.raft_members import CHANGE_S, Membership
 from majula.api.sdk.requests import ASK_S
 from majula.api.sync.election import Duty, on_duty
+from majula.api.sync.iterators import Watch
 from majula.api.sync.session import Wrapper
 from majula.election.operations import OVERTIME_MS
 from majula.raft.operations import ChangeLine, GetAnswer, KeyLine, StatusAnswer, WriteAnswer
@@ -209,16 +210,16 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
     @overload
     def watch[T](
         self, prefix: str = "", *, present: bool = True, after: int | None = None, type: type[T]
-    ) -> Iterator[TypedChange[T]]: ...
+    ) -> Watch[TypedChange[T]]: ...
 
     @overload
     def watch(
         self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
-    ) -> Iterator[ChangeLine]: ...
+    ) -> Watch[ChangeLine]: ...
 
     def watch(
         self, prefix: str = "", *, present: bool = True, after: int | None = None, type: object = None
-    ) -> Iterator[ChangeLine]:
+    ) -> Watch[ChangeLine]:
         """Iterate over the present values, then over all changes as they happen. It outlives elections and lost connections.
 
         Of a key that changes often, some values may be left out after a long interruption, but never the last one.
@@ -236,7 +237,7 @@ class RaftGroup(Wrapper[asynchronous.RaftGroup]):
             ConnectionLost: the client was closed, or has no connection when the watch begins.
             InvalidRequest: a value does not fit `type`; `revision` in the detail is the one of its write.
         """
-        return self._iterated(self._async.watch(prefix, present=present, after=after, type=type))
+        return Watch(self._async.watch(prefix, present=present, after=after, type=type), self._thread)
 
     def status(self, *, node: str = "", timeout_s: float = ASK_S) -> StatusAnswer:
         """The state of the group.

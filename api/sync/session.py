@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import AsyncIterator, Callable, Generator, Iterable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Generator, Iterable, Iterator
 from types import TracebackType
-from typing import Any, Literal, Self, overload
+from typing import Any, Literal, Self, cast, overload
 
 from majula.api.sdk import signals
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.consumer import note_exit
+from majula.api.sdk.message import PrivateMessage
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
 from majula.api.streams import MAX_STREAM_S
 from majula.api.sync.election import Duty, on_duty
+from majula.api.sync.iterators import Fetched, next_in_loop
 from majula.api.sync.subscription import Subscription
 from majula.api.sync.thread import LoopThread, check_plain
 from majula.election.operations import OVERTIME_MS
@@ -26,11 +28,6 @@ _OnProgress = Callable[[TransferLine], object]
 
 open_sessions: set[Session] = set()
 """The clients that `connect` has made, until they are closed. The end of the program closes the rest."""
-
-
-async def _next[T](values: AsyncIterator[T]) -> T:
-    """`anext` in the event loop. An async generator that is dropped is closed by the loop of the thread that first called it."""
-    return await anext(values)
 
 
 class Wrapper[A]:
@@ -56,7 +53,7 @@ class Wrapper[A]:
     def _iterated[T](self, values: AsyncIterator[T]) -> Iterator[T]:
         while True:
             try:
-                yield self._thread.wait(_next(values))
+                yield self._thread.wait(next_in_loop(values))
             except StopAsyncIteration:
                 return
 
@@ -77,6 +74,7 @@ class Session(Wrapper[AsyncClient]):
             raise TypeError("a synchronous client needs `client` and `thread`; majula.sync.connect() makes both")
         super().__init__(client, thread)
         client._provider.lacks_thread = thread.lacks_thread
+        self._inbox: Fetched[PrivateMessage] = Fetched(thread, "private message")
 
     def __enter__(self) -> Self:
         return self
@@ -92,8 +90,11 @@ class Session(Wrapper[AsyncClient]):
         log says what is cut off. `drain` finishes everything before.
         """
         try:
-            with contextlib.suppress(MajulaError):  # it is closed already
+            if self._thread.is_usable:  # else it is closed already, or belongs to the parent of this process
                 self._thread.wait(self._async.close())
+        except ConnectionLost:
+            if not self._thread.is_stopping:  # else another thread or a signal handler has closed the client
+                raise
         finally:
             open_sessions.discard(self)
             self._thread.stop()
@@ -160,6 +161,19 @@ class Session(Wrapper[AsyncClient]):
         """Write a message from this thread. Return False if it must go through the loop."""
         thread = self._thread
         return thread.may_bypass() and self._async.direct.publish(topic, payload, retain, headers, thread.call)
+
+    def _private_messages(self) -> Iterator[PrivateMessage]:
+        """Iterate over private messages. One that an interrupted iteration has fetched goes to the next iteration."""
+        while True:
+            try:
+                yield self._inbox.take(self._fetch_private_message)
+            except StopAsyncIteration:
+                return
+
+    async def _fetch_private_message(self) -> list[PrivateMessage]:
+        messages = cast("AsyncGenerator[PrivateMessage]", self._async.messages())
+        async with contextlib.aclosing(messages):
+            return [await anext(messages)]
 
     def _finish_running(self, timeout_s: float) -> None:
         with contextlib.suppress(MajulaError):  # `close` logs what is left

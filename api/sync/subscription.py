@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import threading
-import time
-from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from types import TracebackType
 from typing import Self
 
@@ -13,8 +11,9 @@ from majula.api.sdk.callbacks import is_in_handler
 from majula.api.sdk.message import Message
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.subscription import Subscription as AsyncSubscription
+from majula.api.sync.iterators import Fetched
 from majula.api.sync.thread import LoopThread
-from majula.errors import ConnectionLost, DeadlineExceeded, MajulaError
+from majula.errors import ConnectionLost, MajulaError
 
 _BATCH = 256
 """Limit for waiting messages that are fetched together. A change of threads costs as much as twenty messages."""
@@ -28,8 +27,8 @@ class Subscription:
     def __init__(self, subscription: AsyncSubscription, thread: LoopThread) -> None:
         self._async = subscription
         self._thread = thread
-        self._fetched: deque[Message] = deque()
-        self._lock = threading.Lock()
+        self._fetched: Fetched[Message] = Fetched(thread, f"message on {subscription.topic}")
+        self._fetch = partial(subscription.receive_some, _BATCH)
 
     @property
     def topic(self) -> str:
@@ -61,7 +60,7 @@ class Subscription:
 
     def __next__(self) -> Message:
         try:
-            return self._take(None)
+            return self._fetched.take(self._fetch)
         except ConnectionLost:
             if self._async.is_cut_off and is_in_handler():  # its work must not look complete
                 raise
@@ -77,7 +76,7 @@ class Subscription:
             ConnectionLost: the subscription has ended, and no message waits.
             MajulaError: the gateway withdrew the subscription.
         """
-        return self._take(timeout_s)
+        return self._fetched.take(self._fetch, timeout_s)
 
     def unsubscribe(self) -> None:
         """End the subscription. An iterator still gets the queued messages. A callback finishes the message that it works on, and
@@ -105,15 +104,3 @@ class Subscription:
         except MajulaError:
             if error is None:  # it would hide the exception of the block
                 raise
-
-    def _take(self, timeout_s: float | None) -> Message:
-        began_at = time.monotonic()
-        if not self._lock.acquire(timeout=-1 if timeout_s is None else timeout_s):
-            raise DeadlineExceeded(f"no message on {self.topic} in time")
-        try:
-            if not self._fetched:
-                left_s = None if timeout_s is None else max(0.0, timeout_s - (time.monotonic() - began_at))
-                self._fetched.extend(self._thread.wait(self._async.receive_some(_BATCH, timeout_s=left_s)))
-            return self._fetched.popleft()
-        finally:
-            self._lock.release()

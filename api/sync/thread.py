@@ -1,10 +1,13 @@
-"""The thread for the event loop of a synchronous client, and the threads for the callbacks of the program."""
+"""The thread for the event loop of a synchronous client, and the threads for the callbacks of the program.
+
+A signal handler can interrupt the main thread after any call, and then raise, or use the client. So a caller never holds a lock
+that the loop, another thread or the handler needs.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import concurrent.futures
-import contextlib
 import copy
 import functools
 import importlib
@@ -28,8 +31,9 @@ from majula.api.sdk.message import Message
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
 from majula.api.sync import greenlets
+from majula.api.sync.futures import ThreadFutures
 from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
-from majula.errors import ConnectionLost, InvalidRequest
+from majula.errors import ConnectionLost, InvalidRequest, MajulaError
 
 _log = logging.getLogger("majula.sdk")
 
@@ -68,20 +72,30 @@ class LoopThread:
         blocking.leave_out(self._loop)
         self._pid = os.getpid()
         self._is_stopping = False
+        self._has_stopped = False
         self._threads = threads
         self._caller = _Caller()
-        self._gate = threading.Lock()  # no work may reach a stopping loop, which would never finish it
         self._thread = threading.Thread(target=self._run_as_greenlet if self._is_greenlet else self._run, name=name, daemon=True)
         self._workers = Pool(f"{name} callbacks", threads=threads)
         self._handlers = _HandlerPool(f"{name} handlers")
         # One thread for states and errors, to keep their order. It starts with the first.
         self._reporter = Pool(f"{name} reports", threads=1)
+        self._futures = ThreadFutures(f"{name} futures", self._loop)
         self._thread.start()
 
     @property
     def is_stopping(self) -> bool:
         """Whether `stop` was called."""
         return self._is_stopping
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether the calling thread may `wait`."""
+        try:
+            self._check_caller()
+        except MajulaError:
+            return False
+        return True
 
     def may_bypass(self) -> bool:
         """Whether the calling thread may write past the loop. Raises as `wait`."""
@@ -101,37 +115,44 @@ class LoopThread:
                 gevent.
             ConnectionLost: the thread has ended.
         """
+        # Inside a wrapper that is cancelled before its first step, a coroutine would be left "never awaited".
+        coroutine = awaitable if inspect.iscoroutine(awaitable) else _await(awaitable)
         try:
             self._check_caller()
-            # Inside a wrapper that is cancelled before its first step, a coroutine would be left "never awaited".
-            coroutine = awaitable if inspect.iscoroutine(awaitable) else _await(awaitable)
-            future = self._submit(coroutine)
+            request = _Request(coroutine)
         except BaseException:  # Ctrl-C among them
-            if inspect.iscoroutine(awaitable):
-                with contextlib.suppress(ValueError, RuntimeError):  # it is running in the loop
-                    awaitable.close()
+            coroutine.close()
             raise
-        return self._result(future)
+        try:
+            self._caller.has_open_request = True
+            self.call_soon(self._start, request)
+            # A request that reaches the loop after its last turn never ends.
+            while not self._loop.is_closed() and not request.pending.acquire(timeout=_WAIT_S):
+                continue
+        except BaseException:
+            self._caller.has_open_request = True  # a request of the signal handler may have reset it
+            self.call_soon(request.cancel)
+            raise
+        self._caller.has_open_request = False
+        return request.result()
 
     def call[**P, R](self, function: Callable[P, R], /, *arguments: P.args, **keywords: P.kwargs) -> R:
         """Call a plain function in the loop and return its result."""
-        return self._result(self._submit(_called(function, *arguments, **keywords)))
+        return self.wait(_called(function, *arguments, **keywords))
+
+    def call_soon[*A](self, function: Callable[[*A], object], *arguments: *A) -> None:
+        """Let the loop call a plain function, and return at once. A loop that is closed does not call it."""
+        try:
+            self._loop.call_soon_threadsafe(function, *arguments)
+        except RuntimeError:
+            if not self._loop.is_closed():  # a signal handler has raised it
+                raise
 
     def future[**P, R](
         self, function: Callable[P, asyncio.Future[R]], /, *arguments: P.args, **keywords: P.kwargs
     ) -> concurrent.futures.Future[R]:
         """Call a function that returns an asyncio future; return one for threads. Cancelling it cancels the other."""
-        inner = self.call(function, *arguments, **keywords)
-        outer = self._submit(_await(inner))
-
-        def pass_on_cancellation(done: concurrent.futures.Future[R]) -> None:
-            # The awaiting task does that too, but not if it is cancelled before its first step.
-            if done.cancelled():
-                with contextlib.suppress(RuntimeError):  # the loop is closed
-                    self._loop.call_soon_threadsafe(inner.cancel)
-
-        outer.add_done_callback(pass_on_cancellation)
-        return outer
+        return self.call(lambda: self._futures.twin_of(function(*arguments, **keywords)))
 
     def in_thread(self, callback: Callable[..., Any]) -> Callable[..., Any]:
         """An async function that runs a plain callback in one of the callback threads, a generator in a thread of its own.
@@ -201,20 +222,30 @@ class LoopThread:
         """End the loop and the threads. Running callbacks go on, and `join_callbacks` waits for them."""
         if os.getpid() != self._pid:
             return  # the threads are the parent's
-        self._reporter.shutdown(wait=False)
-        self._workers.shutdown(wait=False, cancel_futures=True)
-        self._handlers.shutdown(wait=False, cancel_futures=True)
-        with self._gate:
-            is_first = not self._is_stopping
+        if not self._is_stopping:
+            _awaited_at_exit.update((self._workers, self._handlers, self._reporter))
             self._is_stopping = True
-            if is_first:
-                _awaited_at_exit.update((self._workers, self._handlers, self._reporter))
-                self._loop.call_soon_threadsafe(self._loop.stop)
+        self.call_soon(self._stop_in_loop)  # each time, because a signal handler may have interrupted an earlier `stop`
         self._thread.join(_STOP_S)
 
     def abandon_callbacks(self) -> None:
         """After `stop`: the program may end while callbacks and functions still run."""
         _awaited_at_exit.difference_update((self._workers, self._handlers))
+
+    def _start(self, request: _Request[Any]) -> None:
+        if self._has_stopped:  # the loop would never finish a task that starts now
+            request.pending.release()
+        else:
+            request.start(self._loop)
+
+    def _stop_in_loop(self) -> None:
+        if self._has_stopped:  # a second stop would cut `_close_loop` off
+            return
+        self._has_stopped = True
+        self._reporter.shutdown(wait=False)
+        self._workers.shutdown(wait=False, cancel_futures=True)
+        self._handlers.shutdown(wait=False, cancel_futures=True)
+        self._loop.stop()
 
     def _run(self) -> None:
         try:
@@ -239,18 +270,7 @@ class LoopThread:
             self._loop.run_until_complete(asyncio.gather(*left, return_exceptions=True))
         self._loop.run_until_complete(self._loop.shutdown_asyncgens())
         self._loop.close()
-
-    def _submit[R](self, coroutine: Coroutine[Any, Any, R]) -> concurrent.futures.Future[R]:
-        try:
-            self._check_caller()
-            self._caller.has_open_request = True
-            with self._gate:
-                if self._is_stopping:
-                    raise ConnectionLost("the client is closed")
-                return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
-        except BaseException:
-            coroutine.close()
-            raise
+        self._futures.close()
 
     def _check_caller(self) -> None:
         if threading.current_thread() is self._thread:
@@ -262,20 +282,43 @@ class LoopThread:
         if self._is_stopping:
             raise ConnectionLost("the client is closed")
 
-    def _result[R](self, future: concurrent.futures.Future[R]) -> R:
-        try:
-            pending = threading.Lock()  # not `future.result(timeout)`: its TimeoutError could also be that of a signal handler
-            pending.acquire()
-            future.add_done_callback(lambda _: pending.release())
-            while not pending.acquire(timeout=_WAIT_S):
-                continue
-            self._caller.has_open_request = False
-            return future.result()
-        except concurrent.futures.CancelledError:
-            raise ConnectionLost("the client was closed in the meantime") from None
-        except BaseException:
-            future.cancel()
-            raise
+
+class _Request[R]:
+    """A coroutine that a thread waits for. Unlike a `concurrent.futures.Future`, it has no lock for which the loop could wait."""
+
+    def __init__(self, coroutine: Coroutine[Any, Any, R]) -> None:
+        self.pending = threading.Lock()  # the loop releases it at the end
+        self.pending.acquire()
+        self._coroutine = coroutine
+        self._task: asyncio.Task[R] | None = None
+
+    def start(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._task = loop.create_task(self._coroutine)
+        self._task.add_done_callback(self._on_done)
+
+    def cancel(self) -> None:
+        if self._task is None:
+            self._coroutine.close()
+        else:
+            self._task.cancel()
+
+    def result(self) -> R:
+        """Return or raise the outcome, in the thread that has waited."""
+        if self._task is None:
+            self._coroutine.close()
+        if self._task is None or self._task.cancelled():
+            raise ConnectionLost("the client was closed in the meantime")
+        return self._task.result()
+
+    def _on_done(self, task: asyncio.Task[R]) -> None:
+        mark_seen(task)
+        self.pending.release()
+
+
+def mark_seen(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging the error of a task that has ended. A thread whose wait was interrupted never asks for it."""
+    if not task.cancelled():
+        task.exception()
 
 
 def join_callbacks(until: float) -> None:

@@ -75,6 +75,7 @@ from contextlib import AbstractContextManager
 from majula.api.sync.consumer import Consumer
 from majula.api.sync.election import Duty, on_duty
 from majula.api.sync.follower import Follower
+from majula.api.sync.iterators import Watch
 from majula.api.sdk import {module} as asynchronous
 from majula.api.sdk.requests import ASK_S
 from majula.api.sdk.store import STORE_TIMEOUT_S
@@ -132,6 +133,10 @@ def _method(node: _Method) -> list[str]:
     decorators = [f"    @{ast.unparse(one)}" for one in node.decorator_list]
     if "    @property" in decorators:
         value = name
+    elif node.name == "watch":
+        returns, value = returns.replace("AsyncIterator", "Watch"), f"Watch({name}({', '.join(given)}), self._thread)"
+    elif node.name == "messages":
+        returns, value = returns.removeprefix("Async"), "self._private_messages()"
     elif returns.startswith("AsyncIterator"):
         returns, value = returns.removeprefix("Async"), f"self._iterated({name}({', '.join(given)}))"
     elif returns == "AbstractAsyncContextManager[Duty]":

@@ -549,15 +549,16 @@ def test_an_async_generator_that_a_thread_drops_is_closed_in_the_event_loop() ->
 def test_coroutine_whose_wait_is_interrupted_before_its_first_step_is_closed(monkeypatch):
     """Otherwise Python warns, after Ctrl-C, that it was never awaited."""
 
-    def interrupt(future):
-        future.cancel()
+    def interrupt(*arguments):
+        monkeypatch.undo()
+        thread.call_soon(*arguments)
         raise KeyboardInterrupt
 
     thread = LoopThread("interrupted", threads=1)
     may_go_on = threading.Event()
     thread._loop.call_soon_threadsafe(may_go_on.wait)
     coroutine = asyncio.sleep(600)
-    monkeypatch.setattr(thread, "_result", interrupt)
+    monkeypatch.setattr(thread, "call_soon", interrupt)
     with pytest.raises(KeyboardInterrupt):
         thread.wait(coroutine)
     may_go_on.set()

@@ -249,14 +249,13 @@ async def test_signal_handler_may_publish_or_raise_anywhere_in_a_publication(gat
 
 async def test_code_that_runs_in_the_loop_may_not_publish(gateway: FakeGateway) -> None:
     def program() -> None:
-        with connect(gateway) as client:
+        with majula.sync.connect(gateway.address) as client:  # its first publication goes through the loop
 
             class Publishing(dict[str, str]):
                 def items(self):
                     client.publish("inner")
                     return super().items()
 
-            client.start_call("nothing").exception()  # the next publication goes through the loop
             with pytest.raises(InvalidRequest, match="its own event loop"):
                 client.publish("outer", headers=Publishing(key="value"))
 
@@ -265,7 +264,7 @@ async def test_code_that_runs_in_the_loop_may_not_publish(gateway: FakeGateway) 
 
 async def test_message_does_not_overtake_one_whose_wait_was_interrupted(gateway: FakeGateway) -> None:
     def interrupt_wait(frame, event: str, argument: object) -> None:
-        if event == "return" and frame.f_code.co_name == "add_done_callback" and frame.f_back.f_back.f_code.co_name == "wait":
+        if event == "return" and frame.f_code.co_name == "call_soon" and frame.f_back.f_code.co_name == "wait":
             raise KeyboardInterrupt
 
     def program() -> None:
