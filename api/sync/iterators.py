@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from typing import Any
 
 from majula.api.sdk.follower import time_left_s
 from majula.api.sync.thread import LoopThread, mark_seen
 from majula.errors import ConnectionLost, DeadlineExceeded
 
-type _Fetch[T] = Callable[[], Awaitable[list[T]]]
+type _Fetch[T] = Callable[[], Awaitable[Sequence[T]]]
 
 
 async def next_in_loop[T](values: AsyncIterator[T]) -> T:
@@ -66,12 +67,13 @@ class Watch[T](Iterator[T]):
         self._step: asyncio.Task[T] | None = None
         self._changes: AsyncIterator[T] | None = changes  # None: the watch is closed
         self._thread = thread
-        self._fetched: Fetched[T] = Fetched(thread, "change")
+        self._fetched: Fetched[Any] = Fetched(thread, "change")  # with T, a watch would not be covariant as an iterator is
 
     def __next__(self) -> T:
         try:
             if self._changes is not None:
-                return self._fetched.take(self._fetch)
+                change: T = self._fetched.take(self._fetch)
+                return change
         except StopAsyncIteration:
             pass
         except ConnectionLost:
@@ -92,7 +94,7 @@ class Watch[T](Iterator[T]):
         if self._step is not None:
             self._step.cancel()
 
-    async def _fetch(self) -> list[T]:
+    async def _fetch(self) -> Sequence[T]:
         changes = self._changes
         if changes is None:
             raise StopAsyncIteration

@@ -88,6 +88,9 @@ class Session(Wrapper[AsyncClient]):
 
         A callback may finish the message that it works on. Workers of stores hand their messages back, as at their `stop`. The
         log says what is cut off. `drain` finishes everything before.
+
+        Raises:
+            MajulaError: a retained value is not stored, or not confirmed; see `flush`. The client is closed all the same.
         """
         try:
             if self._thread.is_usable:  # else it is closed already, or belongs to the parent of this process
@@ -180,11 +183,13 @@ class Session(Wrapper[AsyncClient]):
             self._thread.wait(self._async._finish_running(timeout_s))
 
     def flush(self, *, timeout_s: float = 10.0) -> None:
-        """Return when the gateway has read everything that this client has sent so far.
+        """Return when the gateway has read everything that this client has sent so far, and its retained values are stored.
 
         Raises:
             ConnectionLost: the connection broke, or there is none.
             DeadlineExceeded: it did not answer in time.
+            LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but is
+                not retained. The error is that of the first such message.
         """
         self._thread.wait(self._async.flush(timeout_s=timeout_s))
 
