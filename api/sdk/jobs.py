@@ -13,7 +13,9 @@ import msgspec
 from majula.api.sdk.callbacks import is_generator
 from majula.api.sdk.payloads import PayloadType
 from majula.errors import InvalidRequest
-from majula.store.operations import MAX_RETRY_S, FetchAnswer
+from majula.store.operations import MAX_RETRY_S, FetchAnswer, FetchedMessage
+from majula.wire.headers import JSON
+from majula.wire.values import Encoded
 
 _NO_GENERATOR = "a generator is no handler of a store, because its body would not run: remove the `yield`"
 PLAIN_ONLY = "a child process runs plain functions; call `asyncio.run` within one, or leave out `processes=True`"
@@ -80,7 +82,7 @@ class Fetched(list[StoredMessage]):
         messages = [
             StoredMessage(
                 one.topic,
-                one.payload if one.data is None else one.data,
+                _payload_of(one),
                 one.headers or {},
                 one.id,
                 one.sequence,
@@ -98,6 +100,12 @@ class Fetched(list[StoredMessage]):
             for one in answer.messages
         ]
         super().__init__(messages)
+
+
+def _payload_of(message: FetchedMessage) -> Any:
+    if message.json_text is not msgspec.UNSET:
+        return Encoded(JSON, message.json_text.encode())
+    return message.payload if message.data is None else message.data
 
 
 class RetryLater(Exception):

@@ -99,6 +99,12 @@ def _without_hints(request: msgspec.Struct) -> msgspec.Struct:
     return msgspec.structs.replace(request, **{name: "" for name in _HINTS if hasattr(request, name)})
 
 
+def _without_json_text(request: msgspec.Struct) -> msgspec.Struct:
+    if isinstance(request, declared.AppendRequest):
+        return declared.AppendRequest([message.without_json_text() for message in request.messages])
+    return msgspec.structs.replace(request, json_text=False)
+
+
 def _unknown_field(error: MajulaError) -> str:
     """What a store of an earlier version has not understood; empty: the error has another cause."""
     found = _UNKNOWN_FIELD.search(error.message) if isinstance(error, InvalidRequest) else None
@@ -164,6 +170,7 @@ class Store:
         self._middleware = middleware
         self._on_broken_worker = on_broken_worker
         self._is_old_until = -inf
+        self._wants_json_text = False  # for the command line: a payload such as `3.10` comes as `Encoded`
         self._numberings: dict[str, _Numbering] = {}  # by the name of each worker that numbers its fetches
 
     @property
@@ -563,6 +570,8 @@ class Store:
         return list(answer["sequences"])
 
     async def _fetch(self, request: declared.FetchRequest, timeout_s: float) -> Fetched:
+        if self._wants_json_text:
+            request = msgspec.structs.replace(request, json_text=True)
         # A call with the answer's type would first make a dict of each message.
         answer = await self._call("fetch", request, timeout_s, type=Encoded)
         try:
@@ -635,6 +644,9 @@ class Store:
                 field = _unknown_field(error)
                 if not field:
                     raise
+                if field == "json_text" and (plain := _without_json_text(request)) != request:
+                    request = plain  # the value is the same, and only its spelling is lost
+                    continue
                 if is_old or field not in _HINTS:
                     raise InvalidRequest(f"the node of the store {self._name} is too old for `{field}`; upgrade it") from None
             is_old = True

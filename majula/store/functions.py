@@ -79,6 +79,7 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     at: A time that `forward` sets. It is delivered as `source_stored_at`. The id of such a message is compared only with ids from
         the same node.
     source_node: The node from which the message comes. The store ignores it, unless another store of the same node sets it.
+    json_text: The value as JSON text, in place of `payload`. Its numbers keep their spelling, such as `3.10`.
     """
 
     topic: str
@@ -90,6 +91,13 @@ class NewMessage(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     repeat_key: str = ""
     at: Annotated[float, msgspec.Meta(ge=0, le=LATEST_TIME)] | None = None
     source_node: str = ""
+    json_text: str = ""
+
+    def without_json_text(self) -> NewMessage:
+        """Return the message with its value in `payload`, for a store that does not know `json_text`."""
+        if not self.json_text:
+            return self
+        return msgspec.structs.replace(self, payload=msgspec.json.decode(self.json_text), json_text="")
 
 
 NewMessages = Annotated[list[NewMessage], msgspec.Meta(min_length=1, max_length=MAX_MESSAGES)]
@@ -152,6 +160,7 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     peek: Show the messages from `start` on, and take none. A peek needs no `consumer`.
     scan: The read that a gateway makes for the followers of a log. It is a kind of peek.
     only: Limit a peek to the `running` or the `failing` jobs.
+    json_text: Give a message as `json_text` if it is stored as JSON whose numbers have a spelling of their own.
     """
 
     consumer: Name = ""
@@ -162,6 +171,7 @@ class FetchRequest(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
     peek: bool = False
     scan: Scan | None = None
     only: Selection | None = None
+    json_text: bool = False
 
 
 class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
@@ -184,6 +194,7 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
         was not forwarded.
     state: The state of the job, in a `peek` of a queue on SQLite. The job is `waiting` for a worker, `delayed` until `due_at`,
         `running` at a worker, or `given_up` while its dead letter is not stored yet. In other answers the state is empty.
+    json_text: The value as JSON text, in place of `payload`. Only a fetch that asks for it gets this field.
     """
 
     sequence: int
@@ -202,6 +213,7 @@ class FetchedMessage(msgspec.Struct, frozen=True, gc=False):
     source_node: str = ""
     source_stored_at: float = 0.0
     state: str = ""
+    json_text: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class FetchAnswer(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ from majula.nats.subjects import check_subject
 from majula.store.attempts import is_last_attempt
 from majula.store.engine import Delivery, Record
 from majula.store.operations import DEAD, ERROR_CHARACTERS, ID_BYTES, FetchedMessage, NewMessage
+from majula.wire import jsontext
 from majula.wire.headers import JSON, RAW, Encoding
 from majula.wire.sizes import STORE_ENVELOPE_BYTES
 from majula.wire.values import decode_value, encode_value
@@ -72,7 +73,10 @@ def record_of(message: NewMessage, limit_bytes: int, source_node: str = "") -> R
         raise InvalidRequest("a message has `payload` or `data`, not both")
     if max(len(message.id.encode()), len(message.repeat_key.encode())) > ID_BYTES:
         raise InvalidRequest(f"an id has at most {ID_BYTES} bytes")
-    encoding, data = encode_value(message.payload if message.data is None else message.data)
+    if message.json_text:
+        encoding, data = _encode_json_text(message)
+    else:
+        encoding, data = encode_value(message.payload if message.data is None else message.data)
     record = Record(check_subject(message.topic), encoding, data, message.headers or None, message.id)
     size = len(_encode(record)) - _NO_SOURCE_BYTES + max(0, len(source_node) - _SOURCE_BYTES)
     if size > limit_bytes:
@@ -89,6 +93,17 @@ def record_of(message: NewMessage, limit_bytes: int, source_node: str = "") -> R
     )
 
 
+def _encode_json_text(message: NewMessage) -> tuple[Encoding, bytes]:
+    if message.data is not None or message.payload is not None:
+        raise InvalidRequest("a message with `json_text` has neither `payload` nor `data`")
+    text = message.json_text.encode()
+    _, packed = encode_value(jsontext.decode(text))
+    if len(packed) > _FRAMING_BYTES:
+        # Programs get msgpack, which may be longer. Engines count the stored bytes, and must not overfill an answer.
+        text = text.ljust(len(packed))
+    return JSON, text
+
+
 def _repeat_key(message: NewMessage, source_node: str) -> str:
     """The key of a forwarded message has its node, so that no other node can make it look like a repetition."""
     key = message.repeat_key or message.id
@@ -99,14 +114,24 @@ def _repeat_key(message: NewMessage, source_node: str) -> str:
 
 def moved(record: Record, headers: dict[str, str] | None, id: str) -> NewMessage:
     """A record for another store, with its source."""
-    payload, data = _payload_and_data(record.encoding, record.data)
-    at = record.source_stored_at or None
-    return NewMessage(record.topic, payload, data, headers, id, at=at, source_node=record.source_node)
+    message = message_of(record.topic, record.encoding, record.data, headers, id)
+    return msgspec.structs.replace(message, at=record.source_stored_at or None, source_node=record.source_node)
 
 
 def message_of(topic: str, encoding: Encoding, data: bytes, headers: dict[str, str] | None, id: str) -> NewMessage:
     """An encoded message, as `append` takes it. Data that is no value stays bytes."""
+    if encoding == JSON and (text := _spelled_text(data)):
+        return NewMessage(topic, None, None, headers, id, json_text=text)
     return NewMessage(topic, *_payload_and_data(encoding, data), headers, id)
+
+
+def _spelled_text(data: bytes) -> str:
+    """Return JSON whose numbers have a spelling of their own, if `append` would take it. Otherwise the text is empty."""
+    try:
+        jsontext.decode(data)
+    except InvalidRequest:
+        return ""
+    return data.decode().strip() if jsontext.has_own_spelling(data) else ""
 
 
 def _payload_and_data(encoding: Encoding, data: bytes) -> tuple[object, bytes | None]:
@@ -137,10 +162,11 @@ def has_id(record: Record, id: str | None) -> bool:
     return id is None or id == record.id or (CONSUMER in headers and id == headers.get(ID, ""))
 
 
-def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
-    """A delivery, as `fetch` returns it. attempts: the store's limit."""
+def fetched(delivery: Delivery, attempts: int = 0, *, json_text: bool = False) -> FetchedMessage:
+    """A delivery, as `fetch` returns it. attempts: the store's limit. json_text: that of the request."""
     record = delivery.record
-    payload, data = _payload_and_data(record.encoding, record.data)
+    text = _spelled_text(record.data) if json_text and record.encoding == JSON else ""
+    payload, data = (None, None) if text else _payload_and_data(record.encoding, record.data)
     due_at = delivery.stored_at + record.delay_s if record.delay_s and not delivery.attempt else 0.0
     is_last = not delivery.is_excused and is_last_attempt(delivery.failures, attempts)
     failures = attempts - 1 if is_last else delivery.failures  # JetStream may count more
@@ -161,15 +187,18 @@ def fetched(delivery: Delivery, attempts: int = 0) -> FetchedMessage:
         record.source_node,
         record.source_stored_at,
         delivery.state,
+        text or msgspec.UNSET,
     )
 
 
-def answer_of(deliveries: Sequence[Delivery], message_bytes: int, attempts: int = 0) -> list[FetchedMessage]:
+def answer_of(
+    deliveries: Sequence[Delivery], message_bytes: int, attempts: int = 0, *, json_text: bool = False
+) -> list[FetchedMessage]:
     """The first deliveries that fit into the answer of a fetch together. Empty: the first one is too large.
 
     Engines keep to their `limit_bytes`, except with the first message. But JSON of other NATS clients may grow as msgpack.
     """
-    messages = [fetched(delivery, attempts) for delivery in deliveries]
+    messages = [fetched(delivery, attempts, json_text=json_text) for delivery in deliveries]
     has_json = JSON in [delivery.record.encoding for delivery in deliveries]
     unchecked = messages if has_json else messages[:1]
     left_bytes = message_bytes + STORE_ENVELOPE_BYTES - 32

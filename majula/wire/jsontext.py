@@ -250,6 +250,21 @@ def _has_long_number(shape: bytes) -> bool:
     return b" 0" + _LONG_NUMBER in b" " + shape or b"-" + _LONG_NUMBER in shape
 
 
+# Strings and whole numbers match too, so that no search begins within them.
+_find_fractions = re.compile(rb'"(?:[^"\\]++|\\.)*+"|(-?[0-9]++[.eE][0-9.eE+-]++|-0)|[0-9]++').findall
+
+
+def fractions(text: bytes) -> list[str]:
+    """Return the numbers of valid JSON that have several spellings: those with a fraction or an exponent, and `-0`."""
+    return [number.decode() for number in _find_fractions(text) if number]
+
+
+def has_own_spelling(text: bytes) -> bool:
+    """Whether valid JSON has a number that decoding and encoding may write in another way, as `3.10` becomes `3.1`."""
+    # Encoders differ in their exponents, as in 1e+16 and 1e16.
+    return any("e" in number or number != repr(float(number)) for number in fractions(text))
+
+
 # --- the verdict
 
 

@@ -239,3 +239,29 @@ def test_revived_job_without_headers_has_none():
 def test_message_that_a_program_has_appended_to_the_dead_letters_is_revived_as_it_is(headers):
     message = revived(Delivery(1, 0, "", Record("t", RAW, b"1", headers, "7")), is_log=True)
     assert (message.headers, message.id) == (headers, "7")
+
+
+def test_json_text_keeps_its_spelling_in_every_copy_and_is_a_value_for_programs():
+    record = record_of(NewMessage("t", json_text='{"price": 21.50}'), 1_000)
+    letter = record_of(dead_letter("c", Delivery(1, 1, "", record)), 1_000)
+    again = record_of(revived(Delivery(1, 1, "", letter), is_log=False), 1_000)
+    captured = record_of(message_of("t", JSON, b'{"price": 21.50}', None, ""), 1_000)
+    for copy in (record, letter, again, captured):
+        (for_shell,) = answer_of([Delivery(1, 1, "", copy)], 1_000, json_text=True)
+        (for_program,) = answer_of([Delivery(1, 1, "", copy)], 1_000)
+        assert (for_shell.json_text, for_shell.payload) == ('{"price": 21.50}', None)
+        assert for_program.payload == {"price": 21.5}
+        assert "json_text" not in msgpack.decode(msgpack.encode(for_program))
+
+
+def test_record_of_json_text_is_as_large_as_what_programs_get():
+    text = "[" + "1.50," * 1_000 + "0]"
+    message = fetched(Delivery(1, 1, "", record := record_of(NewMessage("t", json_text=text), 10_000)))
+    assert len(record.data) == len(msgpack.encode(message.payload)) > len(text)
+    assert moved(record, None, "").json_text == text
+
+
+@pytest.mark.parametrize("fields", [{"json_text": "1.50,"}, {"json_text": "1", "payload": 1}, {"json_text": "1", "data": b"1"}])
+def test_json_text_must_be_json_and_the_only_content(fields):
+    with pytest.raises(InvalidRequest):
+        record_of(NewMessage("t", **fields), 1_000)
