@@ -26,7 +26,7 @@ from majula.api.cli.user_command import (
 from majula.api.sdk.failures import NoChild
 from majula.system.files import unnamed_file
 from majula.system.programs import OWN_GROUP, inner_groups
-from majula.wire.values import encode_value, to_json_or_msgpack
+from majula.wire.values import Encoded, encode_value, to_json_or_msgpack
 
 _STDOUT = 1
 _STDERR = 2
@@ -240,7 +240,9 @@ def _input_file(payload: object) -> IO[bytes]:
 
 
 def _as_bytes(payload: object) -> bytes:
-    """Bytes as they are, text as UTF-8, and any other value as the JSON that a fetch by HTTP gives."""
+    """Bytes and JSON text as they are, text as UTF-8, and any other value as the JSON that a fetch by HTTP gives."""
+    if isinstance(payload, Encoded):
+        return payload.data
     if isinstance(payload, bytes):
         return payload
     if isinstance(payload, str):

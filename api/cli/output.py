@@ -16,6 +16,9 @@ import click
 import msgspec
 
 from majula.system.terminal import is_terminal
+from majula.wire import jsontext
+from majula.wire.headers import JSON, Encoding
+from majula.wire.values import Encoded, decode_value, unwrap_bytes
 
 CLEAR_SCREEN = "\x1b[2J\x1b[1;1H"
 
@@ -222,15 +225,49 @@ def print_fields(fields: Iterable[tuple[str, object]]) -> None:
 
 def print_json(value: Any, *, is_line: bool = False) -> None:
     """Print a value as one JSON object; `is_line`: on one line. A float that is not finite is `null`, as in the REST API."""
-    indent = None if is_line else 2
+    if is_line and isinstance(value, dict) and any(isinstance(field, Encoded) for field in value.values()):
+        click.echo(json_line(value))
+    else:
+        click.echo(_json_text(value, indent=None if is_line else 2))
+
+
+def json_line(fields: Mapping[str, object]) -> str:
+    """Return a JSON object as one line of ASCII. A field that is `Encoded` is JSON already, and keeps its text."""
+    members = []
+    for name, value in fields.items():
+        if isinstance(value, Encoded):
+            text = re.sub(r"[^\x00-~]+", lambda found: json.dumps(found[0])[1:-1], payload_as_text(value))
+        else:
+            text = _json_text(value, indent=None)
+        members.append(f"{json.dumps(name)}: {text}")
+    return "{" + ", ".join(members) + "}"
+
+
+def _json_text(value: Any, *, indent: int | None) -> str:
     text = json.dumps(msgspec.to_builtins(value, enc_hook=str), indent=indent, default=str)
     if "NaN" in text or "Infinity" in text:
         text = json.dumps(json.loads(text, parse_constant=lambda _: None), indent=indent)
-    click.echo(text)
+    return text
+
+
+def typed_payload(encoding: Encoding, data: bytes) -> Any:
+    """Decode a payload. JSON whose numbers would lose their spelling stays `Encoded`, which the functions here print as it is.
+
+    Raises:
+        InvalidRequest: the bytes are not what `encoding` says.
+    """
+    value = decode_value(*unwrap_bytes(encoding, data))
+    if encoding == JSON and jsontext.has_own_spelling(data):
+        return Encoded(JSON, data.strip())
+    return value
 
 
 def payload_as_text(value: Any) -> str:
     """A payload for people: text as it is, anything else as JSON, bytes as text where they are UTF-8."""
+    if isinstance(value, Encoded):
+        text = value.data.decode()
+        has_layout = "\n" in text or "\r" in text or "\t" in text  # it would break the line, or be printed as escapes
+        return msgspec.json.format(text, indent=0) if has_layout else text
     if isinstance(value, bytes):
         try:
             value = value.decode()

@@ -16,7 +16,7 @@ from majula.api.cli.node import run_runner
 from majula.api.cli.numbers import Integer
 from majula.api.cli.output import payload_as_json, payload_as_text, print_fields, print_json, print_table, printable, size
 from majula.api.cli.requests import NodeOptions, ask, connect, mesh_options, node_options, print_answer, run_stoppable, show
-from majula.api.cli.values import Duration, read_value
+from majula.api.cli.values import Duration, read_raft_value
 from majula.election.operations import OVERTIME_MS, lock_group
 from majula.errors import NotFound
 from majula.raft import operations as groups
@@ -136,8 +136,11 @@ class _Duty(NamedTuple):
 @click.option("--raw", is_flag=True, help="Store the bytes as they are, without looking for JSON.")
 @node_options
 def put(options: NodeOptions, group: str, key: str, value: str, *, ttl: float | None, raw: bool, **only_if: Any) -> None:
-    """Set KEY to VALUE. Valid JSON is stored as JSON, anything else as text. - reads standard input."""
-    values = {key: read_value(value, raw=raw)}
+    """Set KEY to VALUE. Valid JSON is stored as JSON, anything else as text. - reads standard input.
+
+    A number that would be read back in another spelling, as 3.10 would as 3.1, is refused.
+    """
+    values = {key: read_raft_value(value, raw=raw)}
     arguments = _conditions(key, **only_if)
     _write(options, lambda client: client.raft(group).write(values, ttl_s=ttl, timeout_s=options.timeout_s, **arguments))
 

@@ -13,11 +13,12 @@ import click
 
 from majula.api.cli.help_page import Command
 from majula.api.cli.numbers import Integer
-from majula.api.cli.output import payload_as_text, printable
+from majula.api.cli.output import payload_as_text, printable, typed_payload
 from majula.api.cli.requests import Ending, NodeOptions, connect, node_options, run_stoppable
 from majula.api.cli.user_command import CLIENT_ID, MAX_ERROR_BYTES, CommandFailed, end_command, find_command, why_failed
-from majula.api.cli.values import read_json
+from majula.api.cli.values import read_typed_json
 from majula.errors import TooLarge
+from majula.wire.values import Encoded
 
 _ANSWER_BYTES = 64 << 20
 """The largest message that a gateway can be configured to accept."""
@@ -55,8 +56,9 @@ async def _offer(
     # A command that fails is reported below, in one line.
     logging.getLogger("majula.sdk").addFilter(lambda record: not str(record.msg).startswith("handler.failed"))
 
-    async def answer(arguments: object, /) -> object:
-        given = arguments if isinstance(arguments, bytes) else payload_as_text(arguments).encode()
+    async def answer(arguments: Encoded, /) -> object:
+        value = typed_payload(arguments.encoding, arguments.data)
+        given = value if isinstance(value, bytes) else payload_as_text(value).encode()
         async with turns:
             try:
                 output = await run_command(command, given)
@@ -122,7 +124,7 @@ def _read_answer(output: bytes) -> object:
     """JSON where it is JSON, else the text without its last line break; bytes where it is no text."""
     try:
         text = output.decode()
-        return read_json(text)
+        return read_typed_json(text)
     except UnicodeDecodeError:
         return output
     except ValueError:

@@ -20,7 +20,7 @@ from majula.api.cli.election import JobCommand
 from majula.api.cli.exits import Stopped, unfinished
 from majula.api.cli.help_page import Command
 from majula.api.cli.numbers import Integer
-from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable
+from majula.api.cli.output import payload_as_json, payload_as_text, print_json, print_table, printable, typed_payload
 from majula.api.cli.requests import NodeOptions, connect, node_options
 from majula.api.cli.store import SEQUENCE, STORE_NAME
 from majula.api.cli.traffic import HEADER, RAW, SKIP_BLANK
@@ -30,7 +30,7 @@ from majula.errors import DeadlineExceeded, InvalidRequest, MajulaError, Unavail
 from majula.operations import rfc3339
 from majula.store import operations as stores
 from majula.system.terminal import is_terminal
-from majula.wire.values import encode_value, to_json_or_msgpack
+from majula.wire.values import Encoded, encode_value, to_json_or_msgpack
 
 if TYPE_CHECKING:
     import majula
@@ -88,10 +88,12 @@ def append(
             target = client.store(name)
             async for number, payload in payloads:
                 own_id = f"{id}.{number}" if id and lines else id
+                if isinstance(payload, Encoded):
+                    new = stores.NewMessage(topic, json_text=payload.data.decode(), headers=pairs, id=own_id, delay_s=delay_s)
+                else:
+                    new = stores.NewMessage(topic, payload, headers=pairs, id=own_id, delay_s=delay_s)
                 with naming_line(number):
-                    sequence = await target.append(
-                        topic, payload, id=own_id, headers=pairs, delay_s=delay_s, timeout_s=_store_timeout_s(options)
-                    )
+                    (sequence,) = await target.append_many([new], timeout_s=_store_timeout_s(options))
                 if options.as_json:
                     print_json({"sequence": sequence}, is_line=True)
                 else:
@@ -99,6 +101,13 @@ def append(
 
     with unfinished(lines):
         asyncio.run(run())
+
+
+def store_as_typed(client: majula.Client, name: str) -> majula.Store:
+    """Return a store whose fetches give a payload as `typed_payload` does."""
+    store = client.store(name)
+    store._wants_json_text = True
+    return store
 
 
 def _store_timeout_s(options: NodeOptions) -> float:
@@ -207,7 +216,7 @@ def _print_messages(
     async def run() -> None:
         left = count
         async with connect(options, client_id=client_id) as client:
-            source = client.store(name)
+            source = store_as_typed(client, name)
             ends_at = time.monotonic() + (for_s or math.inf)
             while left != 0:
                 left_s = ends_at - time.monotonic()
@@ -248,7 +257,7 @@ def _as_json(message: majula.StoredMessage) -> dict[str, object]:
 
 def _payload_json(payload: object) -> object:
     """Return the payload in the form that a fetch by HTTP gives it."""
-    if isinstance(payload, bytes):
+    if isinstance(payload, bytes | Encoded):
         return payload_as_json(payload)
     _, data = encode_value(payload)
     return json.loads(to_json_or_msgpack(data))
@@ -284,7 +293,7 @@ def peek(options: NodeOptions, *, name: str, start: int, count: int, only: store
         left = count
         at = start
         async with connect(options) as client:
-            read = partial(client.store(name).peek, only=only, timeout_s=options.timeout_s)
+            read = partial(store_as_typed(client, name).peek, only=only, timeout_s=options.timeout_s)
             # One more than is shown tells whether there are more.
             while page := await read(at, limit=min(left + 1, stores.MAX_MESSAGES)):
                 for message in page[:left]:
@@ -459,7 +468,7 @@ def _warn_of_gap(name: str) -> None:
 
 def _print_log_message(options: NodeOptions, message: majula.LogMessage) -> None:
     try:
-        payload = message.payload
+        payload = typed_payload(message.encoding, message.data)
     except InvalidRequest as error:
         click.echo(f"warning: message {message.sequence} is shown as bytes: {printable(error.message)}", err=True)
         payload = message.data

@@ -20,6 +20,7 @@ from majula.api.cli.command_runner import Output, Runner
 from majula.api.cli.exits import Stopped
 from majula.api.cli.headers_file import headers_file
 from majula.api.cli.requests import NodeOptions, connect, on_stop_signals
+from majula.api.cli.store_messages import store_as_typed
 from majula.api.cli.user_command import CommandFailed
 from majula.api.sdk.client import Client
 from majula.api.sdk.consumer import Consumer
@@ -91,7 +92,7 @@ class Worker:
     async def _begin(self, client: Client) -> Consumer:
         """Start the consumer. Wait for a store that is away, as a running consumer does: this machine may be offline."""
         settings = self._settings
-        store = client.store(settings.name)
+        store = store_as_typed(client, settings.name)
         reported_code = ""
         while True:
             try:

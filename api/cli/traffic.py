@@ -16,9 +16,18 @@ from majula.api.cli.exits import unfinished
 from majula.api.cli.help_page import Command
 from majula.api.cli.local_nodes import NodeChoice
 from majula.api.cli.numbers import Integer
-from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable
+from majula.api.cli.output import payload_as_json, payload_as_text, print_json, printable, typed_payload
 from majula.api.cli.requests import Ending, NodeOptions, address_options, choose_connection, complete_node, connect, node_options
-from majula.api.cli.values import Duration, Messages, naming_line, read_arguments, read_messages, read_pairs, read_value
+from majula.api.cli.values import (
+    Duration,
+    LinesLeftOut,
+    Messages,
+    naming_line,
+    read_arguments,
+    read_message,
+    read_messages,
+    read_pairs,
+)
 from majula.api.streams import MAX_STREAM_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
 from majula.system.terminal import command_line, is_terminal
@@ -69,13 +78,17 @@ def pub(
 
 async def _publish(options: NodeOptions, topic: str, messages: Messages, *, retain: bool, headers: dict[str, str] | None) -> None:
     sent = 0
+    left_out: LinesLeftOut | None = None
     async with connect(options) as client:
-        async for number, message in messages:
-            payload = b"" if message == "" and retain else message
-            # Only the first waits for an acknowledgement: it reports a missing scope or an invalid topic, which concern all.
-            with naming_line(number):
-                await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
-            sent += 1
+        try:
+            async for number, message in messages:
+                payload = b"" if message == "" and retain else message
+                # Only the first waits for an acknowledgement: it reports a missing scope or an invalid topic, which concern all.
+                with naming_line(number):
+                    await client.publish(topic, payload, retain=retain, ack=sent == 0, headers=headers)
+                sent += 1
+        except LinesLeftOut as error:  # it says that the others were sent, which is not known yet
+            left_out = error
         await client.flush()
         counted = client.statistics()
     if counted.refused:
@@ -84,6 +97,8 @@ async def _publish(options: NodeOptions, topic: str, messages: Messages, *, reta
         raise ConnectionLost(f"the connection was lost meanwhile, so some of the {sent} messages may not have been published")
     if options.as_json:
         print_json({"topic": topic, "published": sent}, is_line=True)
+    if left_out is not None:
+        raise left_out
 
 
 @click.command(cls=Command)
@@ -151,13 +166,14 @@ async def _feed_loss(ending: Ending, arrived: asyncio.Queue[Any]) -> None:
 
 
 def _print_message(options: NodeOptions, message: Any) -> None:
+    payload = typed_payload(message.encoding, message.data)
     if options.as_json:
-        line = {"topic": message.topic, "payload": payload_as_json(message.payload), "retained": message.retained}
+        line = {"topic": message.topic, "payload": payload_as_json(payload), "retained": message.retained}
         if message.headers:
             line["headers"] = message.headers
         print_json(line, is_line=True)
     else:
-        click.echo(f"{printable(message.topic)}  {printable(payload_as_text(message.payload))}")
+        click.echo(f"{printable(message.topic)}  {printable(payload_as_text(payload))}")
 
 
 @click.command(cls=Command)
@@ -244,7 +260,7 @@ def send(
     client = None if to_all else words[0]
     more = {"node": node, "ttl_s": ttl_s, "headers": read_pairs(headers)}
     try:
-        asyncio.run(_send(options, client, read_value(words[-1], raw=raw), client_id=client_id, more=more))
+        asyncio.run(_send(options, client, read_message(words[-1], raw=raw), client_id=client_id, more=more))
     except (NoRoute, PermissionDenied) as error:
         from majula.api.cli.access import send_denials  # noqa: PLC0415  # a delivered message does not need it
 
@@ -298,11 +314,12 @@ async def _receive(options: NodeOptions, client_id: str, count: int | None) -> N
         if is_terminal(sys.stderr):
             click.echo(f"receiving as {printable(client.client_id)} at {client.node_id}", err=True)
         async for message in client.messages():
+            payload = typed_payload(message.encoding, message.data)
             if options.as_json:
-                line = {"source": message.source, "node": message.source_node, "payload": payload_as_json(message.payload)}
+                line = {"source": message.source, "node": message.source_node, "payload": payload_as_json(payload)}
                 print_json(line, is_line=True)
             else:
-                click.echo(f"{printable(message.source)}  {printable(payload_as_text(message.payload))}")
+                click.echo(f"{printable(message.source)}  {printable(payload_as_text(payload))}")
             if left is not None:
                 left -= 1
                 if left == 0:

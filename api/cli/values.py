@@ -9,7 +9,7 @@ import re
 import select
 import sys
 from codecs import BOM_UTF8, BOM_UTF16_LE
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager
 from threading import Thread
@@ -17,8 +17,13 @@ from typing import Any
 
 import click
 
+from majula.api.cli.output import json_line, printable
 from majula.errors import InvalidRequest, MajulaError
+from majula.system.terminal import command_line
+from majula.wire import jsontext
+from majula.wire.headers import JSON
 from majula.wire.saved_text import decode_saved, is_utf16
+from majula.wire.values import Encoded
 
 _CHUNK_BYTES = 1 << 16
 _LINE_BYTES = 16_384  # room for the longest signed token in UTF-16
@@ -29,20 +34,79 @@ _INTEGERS = range(-(1 << 63), 1 << 64)  # of MessagePack
 Messages = AsyncIterator[tuple[int, object]]
 """Each message after the number of its line of standard input; 0: it is no line."""
 
+_BROKEN = object()
+"""Stands for the message of a line that is left out."""
+
 _unread = bytearray()
 """What `read_input` returns before the next bytes of standard input."""
 
 
+class LinesLeftOut(InvalidRequest):
+    """Standard input has ended, and had broken records. All other lines were passed on."""
+
+
 def read_value(text: str, *, raw: bool) -> object:
-    """A message: JSON where `read_json` takes it, else the text itself; with `raw` the bytes. `-` reads standard input."""
+    """A value: JSON where `read_json` takes it, else the text itself; with `raw` the bytes. `-` reads standard input."""
+    return _read_word(text, read_json, raw=raw)
+
+
+def read_message(text: str, *, raw: bool) -> object:
+    """A value as `read_value` returns it, but with the numbers as they were typed: see `read_typed_json`."""
+    return _read_word(text, read_typed_json, raw=raw)
+
+
+def read_raft_value(text: str, *, raw: bool) -> object:
+    """A value as `read_value` returns it, for a Raft group, which keeps no JSON text.
+
+    Raises:
+        InvalidRequest: a number would not be printed as it was typed.
+    """
+    return _read_word(text, _read_exact_json, raw=raw)
+
+
+def _read_word(text: str, read: Callable[[str], object], *, raw: bool) -> object:
     if text == "-":
-        return _value_of(b"".join(iter(read_input, b"")), raw=raw)
+        data = b"".join(iter(read_input, b""))
+        return data if raw else _json_or_text(_decode(data), read)
     if raw:
         return text.encode("utf-8", "surrogateescape")
+    return _json_or_text(text, read)
+
+
+def _json_or_text(text: str, read: Callable[[str], object]) -> object:
     try:
-        return read_json(text)
+        return read(text)
     except ValueError:
         return text
+
+
+def read_typed_json(text: str) -> object:
+    """The value of a JSON text. If a number would lose its spelling, as `3.10` would, return the text itself as `Encoded`.
+
+    Raises:
+        ValueError: as `read_json`; or it has such a number, and a node would not pass it on as JSON.
+    """
+    value = read_json(text)
+    data = text.strip().encode()
+    if not jsontext.has_own_spelling(data):
+        return value
+    try:
+        jsontext.check(data)
+    except InvalidRequest as error:
+        raise ValueError(error.message) from None
+    return Encoded(JSON, data)
+
+
+def _read_exact_json(text: str) -> object:
+    value = read_json(text)
+    for typed in jsontext.fractions(text.encode()):
+        printed = json.dumps(json.loads(typed))
+        if printed != typed:
+            quoted = f'"{typed}"'
+            as_text = command_line([quoted]) if text.strip() == typed else quoted
+            advice = f"write {printed} for a number, or {as_text} for a text"
+            raise InvalidRequest(f"{typed} would be read back as {printed}: {advice}")
+    return value
 
 
 def read_json(text: str) -> object:
@@ -59,7 +123,7 @@ def read_json(text: str) -> object:
 
 def _integer(text: str) -> int:
     if (number := int(text)) not in _INTEGERS:
-        raise ValueError("beyond 64 bits")
+        raise ValueError(f"{text:.40} is beyond 64 bits")
     return number
 
 
@@ -68,7 +132,7 @@ def _float(text: str) -> float:
     digits = text.lower().partition("e")[0]
     has_vanished = number == 0 and digits.strip("-0.") != ""  # as 1e-400
     if has_vanished or not math.isfinite(number):
-        raise ValueError("beyond 64 bits")
+        raise ValueError(f"{text:.40} is no number that 64 bits hold")
     return number
 
 
@@ -83,7 +147,7 @@ def read_messages(message: str | None, *, lines: bool, raw: bool, skip_blank: bo
         return read_lines(raw=raw, skip_blank=skip_blank, retain=retain)
     if skip_blank:
         raise InvalidRequest("--skip-blank needs --lines")
-    return _only(read_value(message, raw=raw))
+    return _only(read_message(message, raw=raw))
 
 
 async def _only(message: object) -> Messages:
@@ -96,7 +160,10 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
     Args:
         skip_blank: leave out the lines that have only white space. Otherwise each effect of such a line gets one warning.
         retain: an empty message will delete the retained value.
+    Raises:
+        LinesLeftOut: after the last line, if the input is JSON Lines and had broken records. Each is named on standard error.
     """
+    records = _Records()
     warned: set[str] = set()
     has_kept_cr = False
     number = 0
@@ -105,8 +172,10 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
         with naming_line(number):
             if number == 1 and is_utf16(line) and (skip_blank or not raw):
                 raise InvalidRequest("standard input is UTF-16, which --lines cannot split; convert it to UTF-8")
-            message = _value_of(line, raw=raw)
-        if not line.removeprefix(BOM_UTF8).decode(errors="replace").strip():
+            message = line if raw else records.read(number, line)
+        if message is _BROKEN:
+            continue
+        if not _visible_part(line):
             if skip_blank:
                 continue
             effect = "deletes the retained value" if retain and not message else "becomes a message"
@@ -119,6 +188,35 @@ async def read_lines(*, raw: bool, skip_blank: bool = False, retain: bool = Fals
             has_kept_cr = True
             click.echo(f"warning: line {number} has a carriage return (CR), which ends a line only without --raw", err=True)
         yield number, message
+    if records.broken:
+        raise LinesLeftOut(f"{records.broken} of {number} lines were left out as broken records; the others were sent")
+
+
+class _Records:
+    """Reads lines as messages. If the first line that is not blank is a JSON object, a broken record must not pass for text."""
+
+    def __init__(self) -> None:
+        self.broken = 0
+        self._are_objects: bool | None = None  # None: all lines were blank so far
+
+    def read(self, number: int, line: bytes) -> object:
+        """Return the message of a line, or `_BROKEN`."""
+        if self._are_objects and _visible_part(line).startswith("{"):
+            try:
+                return read_typed_json(line.decode("utf-8-sig"))
+            except ValueError as error:  # also of a line that is cut within a character
+                self.broken += 1
+                cause = f"{error.msg}: column {error.colno}" if isinstance(error, json.JSONDecodeError) else error
+                click.echo(printable(f"line {number} is left out, because it is no valid record: {cause}"), err=True)
+                return _BROKEN
+        message = _json_or_text(_decode(line), read_typed_json)
+        if self._are_objects is None and (visible := _visible_part(line)):
+            self._are_objects = visible.startswith("{") and not isinstance(message, str)
+        return message
+
+
+def _visible_part(line: bytes) -> str:
+    return line.removeprefix(BOM_UTF8).decode(errors="replace").strip()
 
 
 @contextmanager
@@ -199,14 +297,11 @@ def read_input(limit_bytes: int = _CHUNK_BYTES) -> bytes:
     return bytes(data)
 
 
-def _value_of(data: bytes, *, raw: bool) -> object:
-    if raw:
-        return data
+def _decode(data: bytes) -> str:
     try:
-        text = data.decode("utf-8-sig")
+        return data.decode("utf-8-sig")
     except UnicodeDecodeError:
         raise InvalidRequest("standard input is not UTF-8 text; send it with --raw") from None
-    return text if text == "-" else read_value(text, raw=False)
 
 
 def read_arguments(words: Sequence[str]) -> object:
@@ -214,8 +309,11 @@ def read_arguments(words: Sequence[str]) -> object:
     if not words:
         return {}
     if len(words) == 1 and "=" not in words[0].partition("{")[0]:  # a = within a JSON object makes no pair
-        return read_value(words[0], raw=False)
-    return {name: read_value(value, raw=False) for name, value in _pairs(words).items()}
+        return read_message(words[0], raw=False)
+    arguments = {name: read_message(value, raw=False) for name, value in _pairs(words).items()}
+    if any(isinstance(value, Encoded) for value in arguments.values()):
+        return Encoded(JSON, json_line(arguments).encode())
+    return arguments
 
 
 def read_pairs(words: Iterable[str]) -> dict[str, str] | None:

@@ -203,3 +203,39 @@ def test_empty_line_deletes_the_retained_value_unless_it_is_skipped(shell: Termi
     code, output, error = shell.run("pub", "blank.kept", *options, "--skip-blank", given="1\n\n")
     assert (code, json.loads(output)["published"], error) == (0, 1, "")
     assert shell.run("sub", "blank.*", "--retained", "--count", "1")[1] == "blank.kept  1\n"
+
+
+def test_numbers_reach_subscribers_and_receivers_as_typed_and_programs_as_numbers(shell: Terminal) -> None:
+    assert shell.run("pub", "typed", "21.50", "--retain")[0] == 0
+    assert shell.run("sub", "typed", "--retained", "--count", "1")[1] == "typed  21.50\n"
+    assert '"payload": 21.50,' in shell.run("sub", "typed", "--retained", "--count", "1", "--json")[1]
+    with majula.sync.connect(shell.address) as client:
+        assert client.subscribe("typed", retained=True).receive().payload == 21.5
+    with subprocess.Popen([*MAJULA, "send", "typist", "1234e56", "--client-id", "bob", "-a", shell.address], cwd=REPOSITORY):
+        assert shell.run("receive", "--client-id", "typist", "--count", "1")[1] == "bob  1234e56\n"
+
+
+def test_numbers_reach_the_followers_of_a_log_as_typed(shell: Terminal) -> None:
+    with majula.sync.connect(shell.address) as client:
+        store = client.create_store("versions", kind="log")
+        assert shell.run("store", "append", "versions", "python", "3.10")[0] == 0
+        assert [message.payload for message in store.peek()] == [3.1]
+    assert shell.run("store", "history", "versions", "python")[1] == "1  python  3.10\n"
+    assert '"payload": 3.10,' in shell.run("store", "follow", "versions", "python", "--last", "1", "--count", "1", "--json")[1]
+
+
+def test_raft_refuses_a_number_that_it_would_change(shell: Terminal) -> None:
+    code, _, error = shell.run("raft", "put", "settings", "python", "3.10")
+    assert code == 2 and """write 3.1 for a number, or '"3.10"' for a text""" in error
+
+
+def test_records_beside_a_broken_one_are_sent_and_the_command_fails(shell: Terminal) -> None:
+    given = '{"id": 1}\n{"id": 2},\n{"id": 3}\n'
+    with majula.sync.connect(shell.address) as client, client.subscribe("records") as subscription:
+        store = client.create_store("records")
+        for command in (("pub", "records"), ("store", "append", "records", "job")):
+            code, output, error = shell.run(*command, "--lines", "--json", given=given)
+            assert code == 2 and output and error.startswith("line 2 is left out")
+        assert (
+            [subscription.receive().payload for _ in range(2)] == [job.payload for job in store.peek()] == [{"id": 1}, {"id": 3}]
+        )
