@@ -24,6 +24,7 @@ from thespian.actors import ActorAddress
 
 from majula import roles
 from majula.actors.gateway.admission import AdmissionMessage, SessionAdmission
+from majula.actors.gateway.captures import GatewayCaptures
 from majula.actors.gateway.periodic import Housekeeping
 from majula.actors.gateway.tables import GatewayTables
 from majula.actors.io.loopback import SharedAddresses
@@ -48,6 +49,7 @@ from majula.inbound.certificates import why_unusable
 from majula.messages import link, operations, telemetry
 from majula.messages.auth import Unstored
 from majula.messages.base import Address, Message, Role
+from majula.messages.store import Capturing
 from majula.messages.tables import Retained
 from majula.rates import Bucket, EventThrottle
 from majula.shedding import Holding
@@ -100,6 +102,7 @@ class GatewayActor(MajulaActor):
         self.settings = config
         self.mapped_paths = MappedPaths(SharedAddresses().hold)
         self.tables = GatewayTables(self, now)
+        self.captures = GatewayCaptures(self, config)
         self.switch = Switch(
             node_id=self.node_id,
             role=self.role,
@@ -114,6 +117,7 @@ class GatewayActor(MajulaActor):
             random=secrets.SystemRandom(),
             now=now,
         )
+        self.switch.captures.ask_stores = self.captures.ask_stores
         self.switch.mesh.send_to_link = self.hand_over
         self.switch.egress.request_now = self._send_request_now
         self.switch.messages.sending.expect_links(now)
@@ -178,8 +182,16 @@ class GatewayActor(MajulaActor):
                 await self.tables.have_arrived.wait()
         except TimeoutError:
             _log.warning("gateway.tables_late", extra={"role": self.role, "wait_s": _TABLES_TIMEOUT_S})
+        sockets = dict(self._sockets)
+        # The stores need the local socket to begin their captures. There, the admission holds other clients back.
+        local_name = self.settings.native_socket
+        if not self.captures.have_begun.is_set() and local_name in sockets:
+            local_socket = {local_name: sockets.pop(local_name)}
+            for transport in self._transports:
+                await transport.start(self, local_socket)
+        await self.captures.wait()
         for transport in self._transports:
-            await transport.start(self, self._sockets)
+            await transport.start(self, sockets)
         self._is_serving = True
         if self._sockets.closed and not self.switch.is_draining:
             self._late_sockets_task = self.spawn(self._serve_late_sockets(), name="gateway.wait_for_sockets")
@@ -226,6 +238,8 @@ class GatewayActor(MajulaActor):
         self.tables.role_changed(role, address, incarnation, now)
         self._admission.role_changed(role, is_running=address is not None)
         self._memory_watch.roles_changed()
+        if address is not None and incarnation == 1:
+            self.captures.note_progress()
 
         # Any change of a running role means that its actor has ended, even if the registry already lists a successor.
         if role in self._running_roles:
@@ -283,6 +297,8 @@ class GatewayActor(MajulaActor):
         match message:
             case Retained():
                 self.switch.session_changes.publishers.settled(message, now)
+            case Capturing(store=store):
+                self.captures.note_begun(store)
             case operations.NodeRequest():
                 reply = partial(self.send, sender)
                 self._actor_requests.forward(message, now, reply)
@@ -409,6 +425,7 @@ class GatewayActor(MajulaActor):
 
         # A draining gateway admits no clients, so its startup need not wait for the tables.
         self.tables.have_arrived.set()
+        self.captures.have_begun.set()
         # A finished task is not awaited, so that the listeners close in the same turn in which RECONNECT is sent.
         # Otherwise, a quick client could connect to this gateway again.
         if not self._startup_task.done():
@@ -418,7 +435,15 @@ class GatewayActor(MajulaActor):
         self._is_drained = asyncio.Event()
         self.wake()
         transport_drains = [transport.drain(deadline) for transport in self._transports]
-        await asyncio.gather(self._is_drained.wait(), *transport_drains)
+        try:
+            await asyncio.gather(self._is_drained.wait(), *transport_drains)
+        finally:
+            # The stores end their captures next, also if this drain has run out of time.
+            if self.switch.captures.patterns:
+                self.switch.captures.close(self.loop.time())
+                self._is_drained.clear()
+                self.wake()
+        await self._is_drained.wait()
 
         # The links drain next. Other nodes must first learn that this node's election candidates have left, or they would wait
         # for the timeout.

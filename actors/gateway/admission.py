@@ -140,6 +140,8 @@ class SessionAdmission:
         if client_id in _RESERVED_IDS:
             raise _reserved_error(client_id)
         request.identity.check_client(client_id)
+        if request.reserve != "role":
+            await self._gateway.captures.have_begun.wait()
         if self._switch.is_draining:
             raise Draining("this gateway is stopping; connect again")
         self._switch.load.check(request.reserve)

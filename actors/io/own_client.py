@@ -21,6 +21,7 @@ async def connect_own(
     actor: MajulaActor,
     socket: str,
     *,
+    client_id: str = "",
     on_state: StateCallback | None = None,
     concurrency: int = 1_024,
     buffer_bytes: int = BUFFER_BYTES,
@@ -34,6 +35,7 @@ async def connect_own(
 
     Args:
         socket: path of the Unix socket, by `majula.config.role_settings.own_socket`.
+        client_id: the id for a second client of the actor.
         on_state, concurrency, buffer_bytes: passed to `majula.connect`.
     """
     client: Client | None = None
@@ -54,8 +56,9 @@ async def connect_own(
         concurrency=concurrency,
         buffer_bytes=buffer_bytes,
     )
+    client_id = client_id or actor.role
     try:
-        client = await connect_as(client_id=actor.role)
+        client = await connect_as(client_id=client_id)
     except Conflict:
-        client = await connect_as(client_id=f"{actor.role}-{secrets.token_hex(4)}")
+        client = await connect_as(client_id=f"{client_id}-{secrets.token_hex(4)}")
     return client

@@ -190,6 +190,7 @@ def gateways(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             stores=store_names(config),
             is_metered=config.mesh.metered,
             local_stores=tuple(store.name for store in with_dead_letters(config.stores) if store.local),
+            captures={store.name: store.capture for store in config.stores if store.capture},
             other_connections=other_connections(config, entry),
             catch_up_s=config.mesh.catch_up_s,
             has_links=has_links(config),
@@ -252,7 +253,7 @@ def stores(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:
             own_stores=own_targets(store, names),
             nats=connection_settings(config.nats) if config.nats and needs_nats else None,
         )
-        yield Instance(roles.STORES + store.name, settings, digest(settings))
+        yield Instance(roles.STORES + store.name, settings, digest(settings.fixed_part()))
 
 
 def store_catalog(config: NodeConfig, start: NodeStart) -> Iterator[Instance]:

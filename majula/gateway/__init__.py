@@ -20,6 +20,7 @@ Read in this order:
   `session_holdings`: the end of sessions for lack of memory.
 - `description`: what the gateway says about itself, in WELCOME, `node.info` and the status.
 - `client_reports`: figures of the clients for telemetry. `mapped_paths`: HTTP requests that go on to a service.
+- `captures`: what a gateway does for the stores that capture publications.
 - `event_gaps`: the notice to subscribers that events of the node were lost.
 - `traffic_log`: calls and publications in the log, at the level `debug`. `refused_webhooks`: their events.
 - `transport`: the interface between a gateway and its transports (HTTP, native port). `exchange`: request and answer over a

@@ -94,6 +94,7 @@ class ClientIngress:
         self._messages = switch.messages
         self._session_changes = switch.session_changes
         self._local_requests = switch.local_requests
+        self._captures = switch.captures
 
     def receive(self, session: Session, chunk: bytes, spans: Sequence[Span], now: float) -> None:
         """Frames of one client, in order."""
@@ -223,6 +224,7 @@ class ClientIngress:
         """
         assert not header.flags and not header.request, "only a session can get an ACK"
         sent = size = 0
+        backpressure = None
         try:
             header_bytes = encode_header(header)
             frame = pack_frame(header_bytes, encode_run([message]))
@@ -232,6 +234,8 @@ class ClientIngress:
             check_frame(grants, header)
             if len(message) > self._limits.message_bytes:
                 raise too_large("the message", len(message), self._limits.message_bytes)
+            if self._captures.patterns:
+                backpressure = self._captures.admit(header.topic, size)
             sent = self._publishing.deliver(route, frame, (0, PREFIX_BYTES + len(header_bytes), size), now)
             self._publishing.messages += sent
         except MajulaError:
@@ -241,7 +245,7 @@ class ClientIngress:
             meter.charge(messages=sent, size=size, controls=0, now=now)
         if route.is_crowded and self._egress.fanout.is_congested():
             return self._egress.fanout.call_when_relieved
-        return None
+        return backpressure
 
     # --- inside
 
@@ -291,6 +295,8 @@ class ClientIngress:
             raise too_large("the message", end - body - MESSAGE_PREFIX_BYTES, self._limits.message_bytes)
         if body == end:
             raise InvalidRequest("a PUBLISH holds at least one message")
+        if self._captures.patterns and header.request:
+            session.backpressure = self._captures.admit(header.topic, end - start) or session.backpressure
         if header.flags & RETAIN:
             clock = self._session_changes.clock
             run = chunk[body:end]
@@ -391,6 +397,7 @@ class PeerIngress:
         self._messages = switch.messages
         self._notify_subscribers = switch.notify_subscribers
         self._event_gaps = switch.event_gaps
+        self._captures = switch.captures
 
     def receive(self, role: Role, chunk: bytes, spans: Iterable[Span], now: float) -> None:
         """Frames of another gateway, in order.
@@ -435,5 +442,9 @@ class PeerIngress:
                     self._event_gaps.notify(chunk[body:end].decode(), header.dropped_messages)
                 case Slow():
                     self._notify_subscribers(chunk[start:end], now)
+                case Ping():
+                    self._captures.answer_ping(peer, now)
+                case Pong():
+                    self._captures.take_pong(peer)
                 case _:
                     raise ProtocolError(f"{type(header).__name__} does not travel between gateways")

@@ -84,6 +84,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     unused_roles: roles that operations name, but which this configuration does not need.
     is_metered: the node pays for each byte to other nodes.
     stores: the names of this node's stores. local_stores: those of them that only its own programs reach.
+    captures: the patterns of each store that captures, by its name.
     proxy_ca_file: the authorities for `https` services of mapped paths; empty: those of the system.
     token_issuers: whose signed tokens it accepts.
     other_connections: `limits.connections` of the other gateways in its process, with which it shares the descriptors.
@@ -129,6 +130,7 @@ class GatewaySettings(msgspec.Struct, frozen=True):
     visitor_socket: str = ""
     takes_visitors: bool = False
     is_insecure: bool = False
+    captures: dict[str, tuple[str, ...]] = {}
 
     @property
     def sockets(self) -> list[str]:

@@ -542,6 +542,11 @@ EVENTS: Final[Mapping[str, EventType]] = {
         "The signaling server has connected another node than it named. The link was refused.",
         {"url": "the URL of the server", "reason": "the reason, as text"},
     ),
+    "store.capture_gap": EventType(
+        "warning",
+        "The capture of a store was interrupted, so the store may lack publications.",
+        {"store": "its name", "reason": "what has happened, as text"},
+    ),
     "store.loss_accepted": EventType(
         "warning",
         "An operator has let a store go on without its lost messages.",
