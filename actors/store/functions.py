@@ -118,7 +118,7 @@ class StoreFunctions:
                     self.health.failed(request.consumer, error, loop.time())
                     raise
                 self.health.succeeded(request.consumer)
-                messages = await self._sort_out(request.consumer, deliveries)
+                messages = await self._sort_out(request.consumer, deliveries, json_text=request.json_text)
                 are_all_sorted_out = bool(deliveries) and not messages  # then the next ones may be for the worker
                 is_stuck = bool(self.problem) and not wait_s
                 is_called = calls is not None and calls.is_set()
@@ -153,7 +153,7 @@ class StoreFunctions:
             if self._fetching.get(worker) is calls:
                 del self._fetching[worker]
 
-    async def _sort_out(self, consumer: str, deliveries: list[Delivery]) -> list[FetchedMessage]:
+    async def _sort_out(self, consumer: str, deliveries: list[Delivery], *, json_text: bool) -> list[FetchedMessage]:
         """The messages for the worker. One that is beyond the size of the answer comes again after `ack_s`, uncounted."""
         alive: list[Delivery] = []
         dead: list[Delivery] = []
@@ -166,7 +166,7 @@ class StoreFunctions:
                 dead.append(delivery)
             else:
                 alive.append(delivery if record is delivery.record else msgspec.structs.replace(delivery, record=record))
-        messages = records.answer_of(alive, self._message_bytes, self._settings.attempts)
+        messages = records.answer_of(alive, self._message_bytes, self._settings.attempts, json_text=json_text)
         if alive and not messages:
             cause = f"no worker can get it: it has more than the {self._message_bytes} bytes of `limits.message_bytes`"
             dead.append(msgspec.structs.replace(alive[0], attempt=0, cause_of_death=cause))
@@ -190,7 +190,7 @@ class StoreFunctions:
             raise InvalidRequest(
                 f"the store {self._settings.name} is {what}: only a queue on SQLite knows its {request.only} jobs"
             )
-        messages = records.answer_of(deliveries, self._message_bytes)
+        messages = records.answer_of(deliveries, self._message_bytes, json_text=request.json_text)
         if deliveries and not messages:  # the first one is too large for an answer
             return [records.omitted(deliveries[0])]
         return messages

@@ -67,6 +67,10 @@ class Handover:
         try:
             await self.client.call(function, request, timeout_s=timeout_s, type=AppendAnswer)
         except InvalidRequest as error:
+            # A store before 0.7.0 takes the same values, without the spelling of their numbers.
+            if "unknown field `json_text`" in error.message and any(message.json_text for message in messages):
+                await self.append(store, [message.without_json_text() for message in messages], timeout_s)
+                return
             # A store of 0.2.0 or 0.3.0 names the field that it does not know only in msgspec's text.
             if is_old or "unknown field `at`" not in error.message:
                 raise

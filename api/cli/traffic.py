@@ -31,6 +31,7 @@ from majula.api.cli.values import (
 from majula.api.streams import MAX_STREAM_S
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, NoRoute, Overloaded, PermissionDenied
 from majula.system.terminal import command_line, is_terminal
+from majula.wire.values import Encoded
 
 HEADER = click.option(
     "--header", "-H", "headers", multiple=True, metavar="NAME=VALUE", help="Header for the application. May be repeated."
@@ -207,8 +208,10 @@ def call(options: NodeOptions, *, function: str, arguments: tuple[str, ...], hea
 async def _call(options: NodeOptions, function: str, arguments: object, *, more: dict[str, Any]) -> None:
     async with connect(options) as client:
         began = perf_counter()
-        async with aclosing(client.stream(function, arguments, first_timeout_s=options.timeout_s, **more)) as results:
-            async for result in results:
+        results = client.stream(function, arguments, first_timeout_s=options.timeout_s, type=Encoded, **more)
+        async with aclosing(results):
+            async for encoded in results:
+                result = typed_payload(encoded.encoding, encoded.data)
                 if options.as_json:
                     took_ms = round((perf_counter() - began) * 1e3, 3)
                     print_json({"result": payload_as_json(result), "took_ms": took_ms}, is_line=True)

@@ -25,7 +25,7 @@ from majula.api.streams import MAX_STREAM_S, Batch, read_parts
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, LimitReached, MajulaError, RemoteError
 from majula.wire import headers as wire
 from majula.wire.calls import HOLD
-from majula.wire.values import Encoded
+from majula.wire.values import Encoded, encode_value
 
 _ONCE = Retry(attempts=1)
 
@@ -392,7 +392,7 @@ class Rpc(Session):
                         yield batch
             return
         loop = self._running_loop()
-        payload_type = None if type is None else PayloadType(type)
+        payload_type = None if type is None or type is Encoded else PayloadType(type)
 
         numbers: dict[asyncio.Future[Encoded], int] = {}  # of its calls without an answer
 
@@ -442,6 +442,8 @@ class Rpc(Session):
                 if is_array and not isinstance(value, list):
                     raise RemoteError(f"{function}: the items of a batch are no array", type="ValidationError")
                 items = value if is_array else [value]
+                if type is Encoded:  # as in `call`
+                    items = [Encoded(*encode_value(item)) for item in value] if is_array else [payload]
                 if payload_type is not None:
                     for at, item in enumerate(items):
                         try:

@@ -124,6 +124,7 @@ def test_command_answers_calls(shell: Terminal) -> None:
     with provider.stderr:
         assert provider.stderr.readline() == b"offering box at n1\n"
         assert shell.run("call", "box", '{"a": 1}') == (0, '[{"a": 1}]\n', "")
+        assert shell.run("call", "box", "version=3.10") == (0, '[{"version": 3.10}]\n', "")
         assert shell.run("call", "box", "bad") == (8, "", "Error: that is bad [remote_error]\n")
         provider.terminate()
         assert (provider.wait(TIMEOUT_S), provider.stderr.read()) == (0, b"box: that is bad\n")
@@ -239,3 +240,13 @@ def test_records_beside_a_broken_one_are_sent_and_the_command_fails(shell: Termi
         assert (
             [subscription.receive().payload for _ in range(2)] == [job.payload for job in store.peek()] == [{"id": 1}, {"id": 3}]
         )
+
+
+def test_numbers_reach_the_readers_and_workers_of_a_queue_as_typed(shell: Terminal) -> None:
+    with majula.sync.connect(shell.address) as client:
+        client.create_store("builds")
+    assert shell.run("store", "append", "builds", "job", "--lines", given='3.10\n1234e56\n{"at":-0}\n')[0] == 0
+    assert '"payload": 3.10,' in shell.run("store", "peek", "builds", "--json")[1]
+    assert shell.run("store", "consume", "builds", "c", "--count", "1")[1] == "1  job  3.10\n"
+    worker = [*MAJULA, "store", "consume", "builds", "c", "--count", "2", "-a", shell.address, "--", "cat"]
+    assert subprocess.run(worker, capture_output=True, cwd=REPOSITORY, check=True).stdout == b'1234e56{"at":-0}'

@@ -38,3 +38,10 @@ async def test_store_of_an_older_node_is_offered_the_time_again_later(handover, 
     for _ in range(2):
         await handover.append("other", MESSAGES, 1.0)
     assert call.call_args.args[1].messages[0].at == 5.0
+
+
+async def test_store_that_does_not_know_json_text_gets_the_value(handover):
+    call = handover.client.call
+    call.side_effect = [InvalidRequest("Object contains unknown field `json_text`"), None]
+    await handover.append("other", [NewMessage("t", json_text="21.50")], 1.0)
+    assert call.call_args.args[1].messages == [NewMessage("t", 21.5)]
