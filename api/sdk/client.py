@@ -38,7 +38,7 @@ from majula.api.sdk.raft_group import RaftGroup
 from majula.api.sdk.renewal import RENEW_S, Renewal
 from majula.api.sdk.rpc import Rpc
 from majula.api.sdk.session_core import Phase
-from majula.api.sdk.state import State, StateCallback, Statistics
+from majula.api.sdk.state import State, StateCallback, Statistics, noted_on
 from majula.api.sdk.store import Store
 from majula.api.sdk.store_operations import CREATE_S, STEP_S, Retried, StoreBackup
 from majula.api.sdk.subscription import DRAIN_S, Subscription
@@ -74,13 +74,8 @@ class Client(Topics, Rpc, PrivateMessages, Proxies, FileTransfers, Operations):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         note_exit(self._consumers, error)
-        try:
+        with noted_on(error):
             await self.close()
-        except MajulaError as refusal:
-            if error is None:
-                raise
-            # It must not take the place of a cancellation, or of the program's own error.
-            error.add_note(f"While the client closed: {refusal}")
 
     # --- shutdown
 

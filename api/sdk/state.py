@@ -6,8 +6,8 @@ import asyncio
 import logging
 import warnings
 from collections import deque
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from types import CoroutineType
 from typing import Literal
@@ -292,6 +292,17 @@ class Reports:
         self._not_retained = None
         if error is not None:
             raise error
+
+
+@contextmanager
+def noted_on(error: BaseException | None) -> Iterator[None]:
+    """Close a client in this block. A refusal must not take the place of a cancellation, or of the program's own error."""
+    try:
+        yield
+    except MajulaError as refusal:
+        if error is None:
+            raise
+        error.add_note(f"While the client closed: {refusal}")
 
 
 def report_cut_off(**counts: int) -> None:

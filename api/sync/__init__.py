@@ -6,7 +6,7 @@ It is the asyncio client of `majula.api.sdk` in a private thread, so behaviour a
 - `election`: the duty in an election group. `consumer`: a worker of a store. `follower`: a follower of a log.
 - `thread`: the thread of the event loop, and the threads of callbacks. `streams`: the thread of a generator.
 - `iterators`: how items reach the threads that iterate. `futures`: the futures for threads.
-- `greenlets`: the event loop under gevent.
+- `greenlets`: the event loop under gevent. `loop_log`: its log, while a signal handler has interrupted that of the program.
 - `make docs` writes `topics`, `rpc`, `requests`, `private_messages`, `proxies`, `file_transfers`, `operations`, `raft_group`,
   `store` and `client` from the modules of the same names in `majula.api.sdk`, docstrings included. A test compares them.
 """

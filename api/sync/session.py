@@ -12,6 +12,7 @@ from majula.api.sdk import signals
 from majula.api.sdk.client import Client as AsyncClient
 from majula.api.sdk.consumer import note_exit
 from majula.api.sdk.message import PrivateMessage
+from majula.api.sdk.state import noted_on
 from majula.api.sdk.subscription import DRAIN_S
 from majula.api.sdk.transfer import Transfer
 from majula.api.streams import MAX_STREAM_S
@@ -81,7 +82,8 @@ class Session(Wrapper[AsyncClient]):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         note_exit(self._async._consumers, error)
-        self.close()
+        with noted_on(error):
+            self.close()
 
     def close(self) -> None:
         """End the session for good: write published messages, fail open calls with ConnectionLost. Again does no harm.

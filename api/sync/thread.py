@@ -30,7 +30,7 @@ from majula.api.sdk.jobs import check_handler
 from majula.api.sdk.message import Message
 from majula.api.sdk.pool import Pool
 from majula.api.sdk.subscription import RunCallback
-from majula.api.sync import greenlets
+from majula.api.sync import greenlets, loop_log
 from majula.api.sync.futures import ThreadFutures
 from majula.api.sync.streams import as_exception, generator_in_thread, items_from_thread
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError
@@ -248,6 +248,7 @@ class LoopThread:
         self._loop.stop()
 
     def _run(self) -> None:
+        loop_log.protect_this_thread()
         try:
             self._loop.run_forever()
         finally:

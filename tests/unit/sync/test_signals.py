@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures
 import gc
 import itertools
+import logging
 import sys
 import threading
 import traceback
@@ -360,3 +361,25 @@ def test_watch_that_is_dropped_after_an_interrupted_wait_ends_its_source(thread)
     interrupt_wait(Watch(aiter(changes), thread), changes)
     block_until(lambda: gc.collect() >= 0 and not changes.events.empty())  # the traceback of its cancellation refers to it
     assert changes.next_event() == "ended"
+
+
+async def test_handler_that_has_interrupted_the_log_may_wait_for_a_loop_that_logs_too(thread):
+    lines = SimpleQueue()
+    log = logging.getLogger("majula.sdk")
+
+    class Interrupted(logging.Handler):
+        def emit(self, record):
+            if record.msg == "of the program":
+                thread.call(log.warning, "of the loop")
+            lines.put(record.msg)
+
+    def program():
+        log.warning("of the program")
+        assert [lines.get(timeout=TIMEOUT_S) for _ in range(2)] == ["of the program", "of the loop"]
+
+    handler = Interrupted()
+    log.addHandler(handler)
+    try:
+        await run(program)
+    finally:
+        log.removeHandler(handler)
