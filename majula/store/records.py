@@ -128,10 +128,13 @@ def message_of(topic: str, encoding: Encoding, data: bytes, headers: dict[str, s
 def _spelled_text(data: bytes) -> str:
     """Return JSON whose numbers have a spelling of their own, if `append` would take it. Otherwise the text is empty."""
     try:
+        # Most texts have no such number, and need not be decoded twice.
+        if not jsontext.has_own_spelling(data):
+            return ""
         jsontext.decode(data)
-    except InvalidRequest:
+    except InvalidRequest, ValueError:
         return ""
-    return data.decode().strip() if jsontext.has_own_spelling(data) else ""
+    return data.decode().strip()
 
 
 def _payload_and_data(encoding: Encoding, data: bytes) -> tuple[object, bytes | None]:
