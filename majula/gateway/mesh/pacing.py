@@ -3,6 +3,9 @@
 The publications of two minutes cross a link in a moment. Delivered as fast, they would overflow the queue of a subscriber that
 easily keeps up with their usual rate. The pace follows the size of the queues at this node. It does not depend on what any
 subscriber reads, so that a slow one delays no other.
+
+New publications wait behind their sender's backlog. Time earns the credit for the backlog, and each new one earns its own.
+None of the latter is lost, so the backlog shrinks at the pace. The credit is spent in *steps*, each of which fits the queues.
 """
 
 from __future__ import annotations
@@ -16,8 +19,6 @@ from majula.errors import ProtocolError
 from majula.gateway.settings import GatewaySettings
 from majula.wire.frames import count_run, find_frames
 
-"""The type of the senders."""
-
 BURST_BYTES: Final = 1 << 20
 """At most so many bytes are delivered at once. That is a quarter of a subscriber's usual queue."""
 BYTES_PER_S: Final = 2 << 20
@@ -28,6 +29,9 @@ MIN_BYTES_PER_S: Final = 256 << 10
 _QUEUE_PART: Final = 4
 # The time between two deliveries from a backlog.
 _STEP_S: Final = 0.02
+# Until the credit is used up, each step is shorter than the last. So the steps overtake a sender of any rate.
+_STEP_FACTOR: Final = 0.8
+_MIN_STEP_S: Final = 0.0001  # about one turn of the loop
 # The memory of a waiting body beside its bytes.
 _ENTRY_BYTES: Final = 128
 # A subscriber needs time for each message, so a smaller one counts as one of this size.
@@ -66,51 +70,98 @@ class Pacer[S]:
         self._credit_bytes = 0.0
         self._credit_messages = 0.0
         self._credited_at = -inf
+        self._new_bytes = 0  # the credit of the new publications since then
+        self._new_messages = 0
+        self._waits_for_step = False
+        self._step_s = _STEP_S
+        self._step_ends_at = -inf
+        self._step_bytes = 0  # what the present step has delivered
+        self._step_messages = 0
 
-    def add(self, sender: S, body: bytes, pace: Pace) -> None:
-        """Put a body at the end of its sender's backlog."""
+    def add(self, sender: S, body: bytes, pace: Pace, *, is_new: bool = False) -> None:
+        """Put a body at the end of its sender's backlog.
+
+        A new one, which was not held up, brings the credit for its own delivery. So the backlog shrinks at any rate.
+        """
         backlog = self.backlogs.setdefault(sender, deque())
         for piece in _cut(body, pace):
             backlog.append(piece)
             self.bytes += piece.weight
-
-    def credit(self, body: bytes) -> None:
-        """Speed up by the size of a new publication. Otherwise, the backlog of a fast sender would never end."""
-        piece = _weigh(body)
-        self._credit_bytes += piece.weight
-        self._credit_messages += piece.messages
+            if is_new:
+                self._new_bytes += piece.weight
+                self._new_messages += piece.messages
 
     def take_due(self, pace: Pace, limit_bytes: int, now: float) -> Iterator[tuple[S, bytes]]:
         """Yield the frames that the pace allows now, and further ones while more than `limit_bytes` wait."""
-        elapsed_s = now - self._credited_at
-        self._credited_at = now
-        self._credit_bytes = min(self._credit_bytes + elapsed_s * pace.bytes_per_s, pace.burst_bytes)
-        # Each step may bring a whole burst of messages. A slower pace would take hours with a queue for few of them.
-        self._credit_messages = min(self._credit_messages + elapsed_s / _STEP_S * pace.burst_messages, pace.burst_messages)
-
+        self._refill(pace, now)
+        self._waits_for_step = False
         while self.backlogs:
             sender, backlog = next(iter(self.backlogs.items()))
-            if self.bytes <= limit_bytes and not self._has_credit_for(backlog[0], pace):
-                break
+            if self.bytes <= limit_bytes:
+                if not self._has_credit_for(backlog[0], pace):
+                    self._step_s = _STEP_S
+                    self.due_at = now + _STEP_S
+                    return
+                if not self._fits_step(backlog[0], pace, now):
+                    self._waits_for_step = True
+                    self.due_at = self._step_ends_at
+                    return
             piece = backlog.popleft()
             del self.backlogs[sender]
             if backlog:
                 self.backlogs[sender] = backlog  # The sender goes behind all others.
             self.bytes -= piece.weight
-            # The debt is bounded. Otherwise a long pause would follow a huge message, or the pieces that were beyond the limit.
-            self._credit_bytes = max(self._credit_bytes - piece.weight, -BURST_BYTES)
-            self._credit_messages = max(self._credit_messages - piece.messages, 0)
+            self._pay_for(piece, now)
             yield sender, piece.frames
 
         self.due_at = inf
-        if self.backlogs:
-            self.due_at = now + _STEP_S
+        # What is left must not speed up the next catch-up.
+        self._step_s = _STEP_S
+        self._credit_bytes = min(self._credit_bytes, pace.burst_bytes)
+        self._credit_messages = min(self._credit_messages, pace.burst_messages)
+
+    def _refill(self, pace: Pace, now: float) -> None:
+        """Add the credit of the time and of the new publications since the last call."""
+        elapsed_s = now - self._credited_at
+        self._credited_at = now
+        earned_bytes = elapsed_s * pace.bytes_per_s
+        # Each step may bring a whole burst of messages. A slower pace would take hours with a queue for few of them.
+        earned_messages = elapsed_s / _STEP_S * pace.burst_messages
+        if self._waits_for_step:
+            # The buckets may be full, but the backlog must go on shrinking. A pause of this process earns only one burst.
+            earned_bytes = min(earned_bytes, pace.burst_bytes)
+            earned_messages = min(earned_messages, pace.burst_messages)
+        else:
+            earned_bytes = min(earned_bytes, max(pace.burst_bytes - self._credit_bytes, 0))
+            earned_messages = min(earned_messages, max(pace.burst_messages - self._credit_messages, 0))
+        self._credit_bytes += earned_bytes + self._new_bytes
+        self._credit_messages += earned_messages + self._new_messages
+        self._new_bytes = 0
+        self._new_messages = 0
 
     def _has_credit_for(self, piece: _Piece, pace: Pace) -> bool:
         # A frame that is larger than a burst waits for full buckets, so that it finds the queues empty.
         has_bytes = self._credit_bytes >= min(piece.weight, pace.burst_bytes)
         has_messages = self._credit_messages >= min(piece.messages, pace.burst_messages)
         return has_bytes and has_messages
+
+    def _fits_step(self, piece: _Piece, pace: Pace, now: float) -> bool:
+        """Return whether the step stays within a burst, or has only this piece. Much credit must not be spent at once."""
+        if now >= self._step_ends_at:
+            return True
+        return self._step_bytes + piece.weight <= pace.burst_bytes and self._step_messages + piece.messages <= pace.burst_messages
+
+    def _pay_for(self, piece: _Piece, now: float) -> None:
+        # The debt is bounded. Otherwise a long pause would follow a huge message, or the pieces that were beyond the limit.
+        self._credit_bytes = max(self._credit_bytes - piece.weight, -BURST_BYTES)
+        self._credit_messages = max(self._credit_messages - piece.messages, 0)
+        if now >= self._step_ends_at:
+            self._step_ends_at = now + self._step_s
+            self._step_s = max(self._step_s * _STEP_FACTOR, _MIN_STEP_S)
+            self._step_bytes = 0
+            self._step_messages = 0
+        self._step_bytes += piece.weight
+        self._step_messages += piece.messages
 
     def take_all(self, sender: S) -> list[bytes]:
         """Remove and return the whole backlog of a sender, whatever the pace allows."""

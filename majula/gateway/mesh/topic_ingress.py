@@ -185,8 +185,7 @@ class TopicIngress:
             self._pace(publisher, [(sequence, chunk[body:end])], now)
         elif publisher in self._pacer.backlogs:
             # It must not overtake the sender's backlog.
-            self._pacer.credit(chunk[body:end])
-            self._pace(publisher, [(sequence, chunk[body:end])], now)
+            self._pace(publisher, [(sequence, chunk[body:end])], now, is_new=True)
         else:
             publisher.delivered = sequence
             publisher.delivered_at = now
@@ -319,14 +318,14 @@ class TopicIngress:
 
     # --- the pace
 
-    def _pace(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float) -> None:
+    def _pace(self, publisher: Publisher, bodies: Iterable[tuple[int, bytes]], now: float, *, is_new: bool = False) -> None:
         """Give the pacer the bodies of FORWARDs that are in order, and deliver those that are due."""
         for sequence, body in bodies:
             if sequence <= publisher.delivered:
                 continue  # Both the original and a copy have waited.
             publisher.delivered = sequence
             publisher.delivered_at = now
-            self._pacer.add(publisher, body, self._mesh.pace)
+            self._pacer.add(publisher, body, self._mesh.pace, is_new=is_new)
         self._deliver_due(now)
 
     def has_backlog(self) -> bool:

@@ -1,10 +1,13 @@
 """The pacer spreads a backlog of publications over time, so that it fits the queues of subscribers and a limit of memory."""
 
+from random import Random
+
 import pytest
 
 from majula.gateway.mesh.pacing import BURST_BYTES, BYTES_PER_S, MIN_BYTES_PER_S, Pacer, pace_for
 from majula.gateway.settings import GatewayLimits, GatewaySettings
 from tests.unit.gateway.mesh.absent_nodes import Lines, heard
+from tests.unit.gateway.mesh.catch_ups import CatchUp, Flow
 from tests.unit.gateway.mesh.scripted_senders import publication
 
 BODY = publication(1, size=BURST_BYTES * 2 // 5)
@@ -112,6 +115,69 @@ def test_changed_queue_changes_the_pace():
     lines = Lines()
     lines.configure(limits=GatewayLimits(queue_bytes=512 << 10))
     assert lines.switch.mesh.pace == pace_of(queue_bytes=512 << 10)
+
+
+def random_flow(chance):
+    size = chance.choice([1, 100, 5_000, 50_000, 140_000, 300_000, 900_000, 3_000_000])
+    frames = chance.choice([1, 1, 8]) if size <= 50_000 else 1
+    run = chance.choice([1, 1, 100]) if size <= 100 else 1
+    return Flow(chance.choice("aabc"), size, chance.choice([1, 4, 20, 60]), chance.choice([1, 1, 5]), frames, run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(40))
+def test_catch_up_ends_at_its_pace_whatever_the_sizes_rates_and_queues(seed):
+    chance = Random(seed)
+    queue_bytes = chance.choice([64 << 10, 512 << 10, 1 << 20, 4 << 20])
+    pace = pace_of(queue_bytes=queue_bytes, queue_messages=chance.choice([64, 65_536]))
+    flows = [random_flow(chance) for _ in range(chance.choice([1, 2, 4]))]
+    catch_up = CatchUp(flows, pace, stall_s=chance.choice([1, 3]), seed=seed)
+    assert catch_up.ended_at <= 1.2 * catch_up.paced_s + 1, (flows, pace)
+
+
+def test_credit_of_large_publications_is_spent_in_steps_that_fit_the_queue():
+    pace = pace_of(queue_bytes=512 << 10)
+    pacer = Pacer()
+    for _ in range(2_000):
+        pacer.add("a", publication(1, size=1_000), pace)
+    frames_due(pacer, pace, 0.0)
+    pacer.add("a", publication(2, size=900_000), pace, is_new=True)
+    steps = [frames_due(pacer, pace, 0.1)]
+    assert frames_due(pacer, pace, 0.1) == b""
+    while pacer.due_at < 0.2:
+        steps.append(frames_due(pacer, pace, pacer.due_at))
+    assert max(map(len, steps)) <= pace.burst_bytes
+    assert sum(map(len, steps)) > 800_000
+
+
+def test_unused_credit_does_not_speed_up_the_next_catch_up():
+    pace = pace_of(queue_bytes=512 << 10)
+    pacer = Pacer()
+    pacer.add("a", publication(1, size=4_000_000), pace, is_new=True)
+    pacer.take_all("a")
+    frames_due(pacer, pace, 0.0)
+    for _ in range(100):
+        pacer.add("a", publication(1, size=50_000), pace)
+    in_a_second = sum(len(frames_due(pacer, pace, 1 + step / 100)) for step in range(100))
+    assert in_a_second <= pace.burst_bytes + pace.bytes_per_s
+
+
+@pytest.mark.parametrize(("queue_bytes", "size"), [(4 << 20, 900_000), (512 << 10, 300_000), (512 << 10, 900_000)])
+def test_pictures_are_on_time_again_after_a_stall_and_none_is_lost(queue_bytes, size):
+    lines = Lines(nodes=2, limits=GatewayLimits(queue_bytes=queue_bytes))
+    reader = lines.reader("b")
+    lines.publish(0)
+    lines.connect("b", "a", is_stalled=True)
+    lines.advance(3.0)
+    lines.connect("b", "a", is_stalled=False)
+    lines.publish(*range(1, 5), size=size)
+    numbers = []
+    for number in range(5, 120):
+        lines.advance(0.25)
+        lines.publish(number, size=size)
+        numbers += heard(reader)
+        lines.forwards()
+    assert numbers == list(range(120))
 
 
 class TestStall:
