@@ -39,7 +39,7 @@ FAILING_STREAK: Final = 3
 MAX_EXTRA_RUNS: Final = 8
 """After so many runs that have not counted, only a full streak excuses a job. A bad one would visit each worker of a fleet."""
 LONG_STREAK: Final = 1_000
-"""From this length on, a worker that is held back gets only trials. It would turn the whole backlog into retries."""
+"""From this length on, a worker gets only trials if another has succeeded meanwhile. It would turn the backlog into retries."""
 
 FIRST_PAUSE_S: Final = 1.0
 MAX_PAUSE_S: Final = 8.0
@@ -189,10 +189,12 @@ class Workers:
             return Allowance(1, TRIAL_LAG_S, is_held_back=True, changes_at=released_at, is_trial=True)
         changes_at = min(released_at, worker.trial_at)
         streak = self._streak(worker)
-        if streak.failures >= LONG_STREAK:
+        # Without a success of another worker, the jobs may be at fault, and good ones may wait behind them.
+        successful = [other for other in better if other.succeeded_at > streak.began_at]
+        if streak.failures >= LONG_STREAK and successful:
             return Allowance(0, is_held_back=True, changes_at=changes_at)
         # A failure would delay a new job, which an idle worker can begin now. One that has not succeeded may hang, however.
-        idle_until = max((other.idle_until for other in better if other.succeeded_at > streak.began_at), default=-inf)
+        idle_until = max((other.idle_until for other in successful), default=-inf)
         if idle_until > now:
             return Allowance(0, is_held_back=True, changes_at=min(changes_at, idle_until))
         return Allowance(limit, retry_lag_s=inf, is_held_back=True, changes_at=changes_at)

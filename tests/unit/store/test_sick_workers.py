@@ -170,6 +170,34 @@ def test_bad_job_does_not_visit_each_worker_of_a_fleet(store, have_succeeded, ru
     assert sum(worker.runs[bad] for worker in fleet) == runs
 
 
+# --- a long streak
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("bad_jobs", "concurrency"), [(LONG_STREAK + 200, 32), (4_500, 250)])
+def test_good_job_behind_very_many_bad_ones_does_not_wait_for_a_busy_worker(store, bad_jobs, concurrency):
+    busy = proven(store, job_s=600)
+    store.now += 1
+    free = Worker(store, "free", concurrency=concurrency)
+    *_, good = store.append(*[BAD] * bad_jobs, GOOD)
+    assert work([free, busy], until=lambda: good in free.done) < 15
+    assert free.dead == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("attempts", [2, 5])
+def test_sick_worker_with_a_long_streak_stays_held_back_and_buries_no_job(open_store, attempts):
+    store = open_store(attempts=attempts)
+    busy = proven(store, job_s=600)
+    store.now += 1
+    sick = Worker(store, "sick", is_sick=True, concurrency=100)
+    jobs = store.append(*[GOOD] * 2 * LONG_STREAK)
+    work([sick, busy], for_s=60)
+    assert sorted(sick.runs) == jobs
+    assert sick.runs.total() <= len(jobs) + 10  # the trials
+    assert (sick.dead, [held.label for held in store.contents().held_back]) == ([], ["sick at home"])
+
+
 # --- workers that crash
 
 
