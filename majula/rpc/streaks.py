@@ -125,11 +125,15 @@ class Streak:
 
     def passes_over(self, function: str, caller: str, now: float) -> bool:
         """Return whether a call should go to another provider, and count it if so."""
-        if not self._holds_back(function, caller) or self._is_trial_due(now):
+        if not self.is_pausing(function, caller, now):
             return False
         self._passes += 1
         self._passed_at = now
         return True
+
+    def is_pausing(self, function: str, caller: str, now: float) -> bool:
+        """Return whether the provider is held back from such a call, and no trial is due."""
+        return self._holds_back(function, caller) and not self._is_trial_due(now)
 
     def begin_call(self, call: int, function: str, caller: str, now: float) -> None:
         """Note that the provider has got a call. It is the trial if one is due."""

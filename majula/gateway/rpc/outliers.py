@@ -95,6 +95,11 @@ class Outliers:
         streak = self.streaks.get(provider)
         return streak is not None and streak.passes_over(function, caller, now)
 
+    def is_pausing(self, provider: Session, function: str, caller: str, now: float) -> bool:
+        """Return what `passes_over` would, without counting a call."""
+        streak = self.streaks.get(provider)
+        return streak is not None and streak.is_pausing(function, caller, now)
+
     def has_failed(self, provider: Session, function: str) -> bool:
         """Return whether the function is part of a streak, so that `passes_over` and `started` must hear of its calls."""
         streak = self.streaks.get(provider)

@@ -9,7 +9,8 @@
 
 A provider without a reader is an HTTP session whose event stream is closed, or a client that is silent. Its gateway does not
 announce that, but declines each call that has a choice. So a reader that comes and goes costs the mesh nothing. A gateway
-declines the calls for a provider that it holds back in the same way, and so decides alone which call is the trial.
+declines the calls for a provider that it holds back in the same way, and so decides which call is the trial. While the sound
+providers may be too few, the caller's gateway adds trials that cannot be declined (see `majula.rpc.shortage`).
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from majula.gateway.session import Session
 from majula.messages.base import Role
 from majula.rpc.choice import Choice
 from majula.rpc.services import Providers, Service, provider_key
+from majula.rpc.shortage import LONG_QUEUE_CALLS, Shortage
 from majula.wire.calls import BUSY, HELD_BACK, NO_READER
 from majula.wire.frames import encode_frame
 from majula.wire.headers import Call, Fault, Result
@@ -34,6 +36,8 @@ from majula.wire.headers import Call, Fault, Result
 # A provider that has refused a call keeps its lower rank for so long.
 _DEMOTED_S = 1.0
 _MAX_DEMOTED = 1_024
+# The functions whose `Shortage` is remembered.
+_MAX_SHORTAGES = 1_024
 # Each provider that is asked again costs the call a round trip, and hundreds can lose their readers together.
 _MAX_ASKED_AGAIN = 2
 # Hundreds can also fail together. After so many have declined, the table says which others to leave out for the rest of a second.
@@ -41,10 +45,23 @@ _MAX_DECLINES = 3
 
 
 class _Declined(NamedTuple):
-    """Providers by their `provider_key`, and when they are asked again."""
+    """The providers that have declined within one second, by their `provider_key`, and when that second ends.
+
+    earlier: those of the seconds before. They are asked again when all others have had their turn.
+    """
 
     keys: set[str]
     until: float
+    earlier: frozenset[str] = frozenset()
+
+    def is_known_to_fail(self, service: Service) -> bool:
+        """Return whether a provider of another gateway is not worth asking."""
+        if _key(service) in self.keys:
+            return True
+        return bool(service.failing) and (len(self.keys) >= _MAX_DECLINES or _key(service) in self.earlier)
+
+
+_NONE_DECLINED = _Declined(set(), 0.0)
 
 
 class Ranking:
@@ -70,6 +87,7 @@ class Ranking:
         self._readerless: OrderedDict[str, float] = OrderedDict()  # until when one of another gateway counts as without a reader
         self.declined: OrderedDict[tuple[str, str], _Declined] = OrderedDict()
         """The providers that other gateways have just held back, by caller and function."""
+        self._shortages: OrderedDict[str, Shortage] = OrderedDict()  # by function
         self._choice = choice
         self._outliers = outliers
         self._node_id = node_id
@@ -97,20 +115,19 @@ class Ranking:
             self.declined[subject] = _Declined(set(), now + _DEMOTED_S)
         self.declined[subject].keys.add(key)
 
-    def declined_for(self, origin: Endpoint, header: Call) -> Collection[str]:
-        """Return the keys of the providers that other gateways have just held back from calls like this one."""
-        declined = self.declined.get((caller_of(origin, header), header.function))
-        return () if declined is None else declined.keys
+    def has_declines(self, origin: Endpoint, header: Call) -> bool:
+        """Return whether other gateways have just held a provider back from calls like this one."""
+        return self._declined_for(origin, header) is not _NONE_DECLINED
 
     def may_decline(self, service: Service, origin: Endpoint, header: Call, busy: Collection[str]) -> bool:
         """Return whether the chosen provider may send a call on to the others. busy: the keys of those that have done so."""
         if _key(service) in self.full or _key(service) in busy:
             return False
-        declined = self.declined_for(origin, header)
-        if _is_known_to_fail(service, declined):
-            return False  # It is the call's last resort.
+        declined = self._declined_for(origin, header)
+        if declined.is_known_to_fail(service):
+            return False  # It is the call's last resort, or an extra trial.
         # The table is a second or two behind, and meanwhile a call must not visit every provider.
-        return min(len(declined), len(busy)) < _MAX_DECLINES
+        return min(len(declined.keys), len(busy)) < _MAX_DECLINES
 
     def pick(
         self,
@@ -143,7 +160,10 @@ class Ranking:
             if service is None or self._mesh.is_stalled(service.node):
                 service = self._pick_by_rank(providers, header, tried, readerless, is_sound)
             if service is not None and self._is_within_reach(service):
-                return service
+                return self._pick_extra_trial(providers, service, origin, header, now, tried=tried) or service
+            # A call for one node, or one that a provider has refused, has not had the choice of all.
+            if not header.node and not tried:
+                self._shortage_of(header.function, now).note_outage(caller_of(origin, header), now)
 
         if is_plain:
             service = self._choice.pick(providers, provider=header.provider, node=header.node, is_usable=self._is_ready)
@@ -177,16 +197,59 @@ class Ranking:
     def _test_of_soundness(self, origin: Endpoint, header: Call, now: float) -> Callable[[Service], bool]:
         """Return a function that says whether a provider is not held back from this call."""
         self._expire_declined(now)
-        declined = self.declined_for(origin, header)
+        declined = self._declined_for(origin, header)
         caller = caller_of(origin, header)
 
         def is_sound(service: Service) -> bool:
             target = self._target(service)
             if isinstance(target, Session):
                 return not self._outliers.passes_over(target, service.function, caller, now)
-            return not _is_known_to_fail(service, declined)
+            return not declined.is_known_to_fail(service)
 
         return is_sound
+
+    def _pick_extra_trial(
+        self, providers: Providers, sound: Service, origin: Endpoint, header: Call, now: float, *, tried: Container[str]
+    ) -> Service | None:
+        """Return a provider that is held back, if it gets this call in place of the best sound one."""
+        queued_calls = self._outstanding(sound)
+        has_long_queue = queued_calls >= LONG_QUEUE_CALLS
+        if not has_long_queue and header.function not in self._shortages:
+            return None
+        shortage = self._shortage_of(header.function, now)
+        caller = caller_of(origin, header)
+        if has_long_queue:
+            shortage.note_long_queue(queued_calls, now)
+        elif not shortage.follows_outage(caller, now):
+            return None
+        if not shortage.try_join_round(now):
+            return None
+        declined = self._declined_for(origin, header)
+
+        def is_due(service: Service) -> bool:
+            if _key(service) in shortage.tried or _key(service) in tried or not self._is_within_reach(service):
+                return False
+            target = self._target(service)
+            if isinstance(target, Session):
+                return self._outliers.is_pausing(target, service.function, caller, now)
+            return declined.is_known_to_fail(service)
+
+        # The sound one competes, so a trial goes only where the call could go if no provider were held back.
+        service = self._choice.pick(providers, node=header.node, is_usable=lambda service: service is sound or is_due(service))
+        if service is None or service is sound:
+            return None
+        shortage.tried.add(_key(service))
+        return service
+
+    def _shortage_of(self, function: str, now: float) -> Shortage:
+        """Return the function's shortage, which is a new one if the last has ended."""
+        shortage = self._shortages.get(function)
+        if shortage is None or now >= shortage.ends_at:
+            shortage = Shortage()
+            self._shortages[function] = shortage
+            if len(self._shortages) > _MAX_SHORTAGES:
+                self._shortages.popitem(last=False)
+        return shortage
 
     def _is_within_reach(self, service: Service) -> bool:
         """Return whether the provider would get a call now, as far as this gateway knows."""
@@ -194,9 +257,15 @@ class Ranking:
             return False
         return self._is_ready(service) and not self._mesh.is_stalled(service.node)
 
+    def _declined_for(self, origin: Endpoint, header: Call) -> _Declined:
+        return self.declined.get((caller_of(origin, header), header.function), _NONE_DECLINED)
+
     def _expire_declined(self, now: float) -> None:
         while self.declined and next(iter(self.declined.values())).until <= now:
-            self.declined.popitem(last=False)
+            subject, declined = self.declined.popitem(last=False)
+            # Some were left out. If the same few were asked in each second, the others would get no trial.
+            if len(declined.keys - declined.earlier) >= _MAX_DECLINES:
+                self.declined[subject] = _Declined(set(), now + _DEMOTED_S, declined.earlier | declined.keys)
 
     def _pick_by_rank(
         self,
@@ -261,13 +330,6 @@ class Ranking:
 
 def _key(service: Service) -> str:
     return provider_key(service.provider, service.node)
-
-
-def _is_known_to_fail(service: Service, declined: Collection[str]) -> bool:
-    """Return whether a provider of another gateway is not worth asking, after those with these keys have declined."""
-    if _key(service) in declined:
-        return True
-    return len(declined) >= _MAX_DECLINES and bool(service.failing)
 
 
 def _demote(demoted: OrderedDict[str, float], key: str, now: float) -> None:

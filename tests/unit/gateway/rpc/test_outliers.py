@@ -260,6 +260,17 @@ def test_sound_copy_is_found_among_many_that_fail():
     assert service.calls(200)["ok"] >= 185
 
 
+def test_each_of_many_copies_at_another_node_gets_its_trials():
+    service = Service(raises, (FAR, FAR))
+    others = [Copy(service.mesh, f"p{number}", FAR, raises) for number in range(8)]
+    service.copies += others
+    service.calls(100)
+    for copy in others:
+        copy.calls.clear()
+    service.calls(150)
+    assert all(copy.calls for copy in others)
+
+
 def test_other_gateway_is_asked_once_a_second():
     service = Service(raises, (FAR, FAR))
     service.calls(10)
@@ -369,6 +380,89 @@ def test_call_goes_to_a_sound_copy_behind_one_without_a_reader():
     service.calls(5)
     Copy(service.mesh, "third", NEAR, works).session.has_reader = False
     assert service.calls(3) == {"ok": 3}
+
+
+# --- too few sound copies
+
+
+@each_place
+def test_copy_that_is_back_soon_after_a_shared_outage_is_used_at_once(places):
+    service = Service(raises, places)
+    service.sound.handler = raises
+    service.calls(160)
+    service.sound.handler = works
+    service.calls(5)
+    service.sick.handler = works
+    service.calls(10)
+    assert service.sick.client.switch.calls.outliers.streaks == {}
+
+
+@each_place
+def test_copy_that_stays_sick_after_a_shared_outage_gets_ever_fewer_trials(places):
+    service = Service(raises, places)
+    service.sound.handler = raises
+    service.calls(50)
+    service.sound.handler = works
+    service.call(provider="sound")
+    service.wait(1)  # The caller's gateway forgets who has declined.
+    assert service.calls_of_sick(240) <= 10
+    assert service.calls_of_sick(240) == 2
+
+
+def trials_beside_a_queue(service, seconds, *, growth=0):
+    """Make ten calls a second, and count those of the sick copy. The sound one leaves `growth` of each ten unanswered."""
+    before = len(service.sick.calls)
+    for tenth in range(10 * seconds):
+        service.sound.handler = hangs if tenth % 10 < growth else works
+        service.start(timeout_ms=600_000)
+        service.wait(0.1)
+    return len(service.sick.calls) - before
+
+
+@each_place
+def test_growing_queue_at_the_sound_copy_brings_trials_forward(places):
+    service = Service(raises, places)
+    service.calls(150)
+    assert trials_beside_a_queue(service, 2, growth=5) <= 3
+    service.sick.handler = works
+    assert trials_beside_a_queue(service, 2, growth=5) >= 5
+
+
+@each_place
+def test_busy_copy_that_keeps_up_causes_few_further_trials(places):
+    service = Service(raises, places)
+    service.calls(10)
+    trials_beside_a_queue(service, 1, growth=10)
+    assert trials_beside_a_queue(service, 24) <= 10
+    assert trials_beside_a_queue(service, 24) <= 4
+
+
+@each_place
+def test_short_burst_costs_no_trial(places):
+    service = Service(raises, places)
+    service.calls(5)
+    service.sound.handler = hangs
+    for _ in range(50):
+        service.start()
+    assert len(service.sick.calls) == 3
+
+
+def test_gateway_remembers_the_shortages_of_a_bounded_number_of_functions(monkeypatch):
+    monkeypatch.setattr("majula.gateway.rpc.ranking._MAX_SHORTAGES", 4)
+    service = Service(raises, (NEAR, NEAR), provider_failures=1)
+    service.sound.handler = raises
+    sizes = []
+    for number in range(10):
+        function = f"f{number:04}"
+        for copy in service.copies:
+            copy.client.send(Register(0, function))
+        for _ in range(3):
+            service.call(function=function)
+        for copy in service.copies:
+            copy.client.send(Unregister(0, function))
+        if number in (5, 9):
+            sizes.append(sizes_of(service.caller.switch)["ranking.Ranking._shortages"])
+    assert sizes[0] == sizes[1] > 0
 
 
 # --- a caller at fault
