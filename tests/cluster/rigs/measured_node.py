@@ -47,6 +47,7 @@ LOWERED = {
     "auth.remote_policy": {"_NODES": 1},
     "gateway.rpc.abandoned_streams": {"_CANCELLED_OPENINGS": 1},
     "gateway.rpc.plans": {"PLANS_LIMIT": 1, "_PEER_PLANS": 1},
+    "gateway.rpc.ranking": {"_MAX_SHORTAGES": 1},
     "gateway.private.client_search": {"_CLIENTS": 1},
     "gateway.followers": {"_UNSTORED_S": SOON_S},
     "gateway.mesh.ingress": {"_MAX_HEADERS": 1, "_MAX_SENDERS": 4},
