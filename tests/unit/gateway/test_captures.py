@@ -3,9 +3,9 @@
 from types import SimpleNamespace
 
 from majula.actors.gateway.captures import GatewayCaptures
-from majula.gateway.captures import Captures
+from majula.gateway.captures import CLIENT_PREFIX, Captures
 from majula.gateway.settings import GatewaySettings
-from majula.wire.headers import Ack
+from majula.wire.headers import Ack, Reconnect
 from tests.unit.gateway.clients import subscriber
 from tests.unit.gateway.world import Node
 
@@ -73,6 +73,35 @@ def test_confirmed_publisher_is_held_while_the_stores_are_a_window_behind():
     assert "released" not in calls
     captures.caught_up(captures.pending_bytes)
     assert calls[-1] == "released"
+
+
+def test_held_publisher_is_released_only_once():
+    captures = captures_of(Node())
+    calls = []
+    captures.admit("sensors.roof", 4 << 20)(lambda: calls.append("released"))
+    captures.caught_up(captures.pending_bytes)
+    captures.caught_up(0)
+    assert calls == ["released"]
+
+
+def test_window_fits_the_smallest_queue_of_the_node():
+    captures = captures_of(Node())
+    captures.apply_settings(GatewaySettings(port=1, captures=CAPTURES, other_queue_bytes=(400_000,)))
+    assert captures.admit("sensors.roof", 90_000) is None
+    assert captures.admit("sensors.roof", 20_000) is not None
+
+
+def test_drain_sends_all_clients_away_but_the_one_by_which_a_store_captures():
+    node = Node()
+    capture = node.client(CLIENT_PREFIX + "readings")
+    role = node.client("store:readings")
+    program = node.client(CLIENT_PREFIX + "photos")
+    capture.session.is_needed = True
+    role.session.is_needed = True
+    node.switches[0].drain(node.now)
+    node.settle()
+    assert capture.headers() == []
+    assert [type(header) for header in role.headers() + program.headers()] == [Reconnect, Reconnect]
 
 
 def test_drained_gateway_refuses_only_confirmed_publications_on_captured_topics():

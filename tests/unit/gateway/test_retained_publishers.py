@@ -10,6 +10,7 @@ from majula.messages.tables import Retained
 from majula.topics.retaining import Retaining
 from majula.wire.frames import encode_frame, encode_run, frame_body, last_of_run
 from majula.wire.headers import RETAIN, RETAINED, Ack, Error, Ping, Pong, Publish
+from majula.wire.sizes import SHARED_BYTES
 from tests.unit.gateway.world import Node
 
 LARGE = bytes(HOLD_BYTES // 3 + 1)
@@ -82,6 +83,14 @@ def test_failure_of_a_batch_is_an_error_for_each_value():
     assert [(error.request, error.code) for error in client.headers()] == [(4, "unavailable"), (0, "too_large")]
 
 
+def test_value_that_is_too_large_for_other_nodes_is_refused_with_their_limit():
+    client = Node().client()
+    client.publish("a", b"1", flags=RETAIN)
+    settle(client.node, refused={0: "too_large"})
+    (refusal,) = client.headers()
+    assert refusal.detail == {"not_retained": "a", "limit_bytes": SHARED_BYTES}
+
+
 def test_sign_of_life_and_the_pings_of_other_clients_do_not_wait():
     node = Node()
     publisher, other = node.client(), node.client()
@@ -97,6 +106,25 @@ def test_publisher_is_held_until_its_values_are_settled():
     settle(node)
     assert resumed
     assert publishers_of(node).stalls_at == inf
+
+
+def test_publisher_stays_held_while_too_much_is_still_unsettled():
+    node = Node()
+    node.client().publish("small", b"1", flags=RETAIN)
+    publishers = publishers_of(node)
+    (first,) = publishers.retaining.to_send()
+    _, resumed = held_client(node)
+    publishers.settled(Retained(first.number), node.now)
+    assert not resumed
+
+
+def test_timer_that_comes_early_ends_no_wait():
+    node = Node()
+    client, resumed = held_client(node)
+    client.send(Ping(1))
+    node.switches[0].on_timer(node.now + STALLED_S - 0.1)
+    node.settle()
+    assert (client.frames(), resumed) == ([], [])
 
 
 def test_topic_manager_that_stays_away_ends_the_waits_with_an_error_and_gets_the_values_later():

@@ -14,7 +14,7 @@ from majula.sqlite_file import PAGE_BYTES
 from majula.system import files
 from majula.tables.publisher import TablePublisher
 from majula.topics.retained import REMOVAL
-from majula.topics.retained_file import DAMAGED, FILE, RetainedFile
+from majula.topics.retained_file import DAMAGED, FILE, FORMAT, RetainedFile
 from tests import small_disk
 from tests.waiting import until
 
@@ -98,6 +98,12 @@ def test_file_that_is_cut_off_is_damaged(path, kept_bytes):
     write(path, MANY)
     path.write_bytes(path.read_bytes()[:kept_bytes])
     assert read(path).damage
+
+
+def test_new_file_states_its_format(path):
+    write(path, {"a": b"1"})
+    with closing(sqlite3.connect(path)) as connection:
+        assert connection.execute("PRAGMA user_version").fetchone() == (FORMAT,)
 
 
 def test_file_of_a_newer_format_is_neither_read_nor_changed(path):
@@ -218,6 +224,26 @@ async def test_full_disk_keeps_the_old_values_and_gets_the_changes_when_it_has_s
             (disk / "filler").unlink()
             assert (await saving.saver.save(), saving.codes()) == ("", [])
         assert read(disk / FILE).records == MANY | {"a": b"2", "b": b"1"}
+
+
+async def test_failed_write_is_repeated_without_a_further_change(path):
+    async with Saving(path.parent) as saving:
+        path.mkdir()
+        saving.change({"a": b"1"})
+        assert await saving.saver.save()
+        path.rmdir()
+        assert (await saving.saver.save(), saving.codes()) == ("", [])
+    assert read(path).records == {"a": b"1"}
+
+
+async def test_file_that_cannot_be_written_anew_is_a_finding(path, monkeypatch):
+    def write_without_folder(*_, **__):
+        raise FileNotFoundError("no folder")
+
+    monkeypatch.setattr(RetainedFile, "write", write_without_folder)
+    async with Saving(path.parent) as saving:
+        saving.change({"a": b"1"})
+        assert (await saving.saver.save(), saving.codes()) == ("no folder", ["retained_not_saved"])
 
 
 async def test_keys_that_have_left_the_table_do_not_pile_up(path, monkeypatch):

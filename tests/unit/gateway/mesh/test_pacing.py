@@ -150,6 +150,23 @@ def test_credit_of_large_publications_is_spent_in_steps_that_fit_the_queue():
     assert sum(map(len, steps)) > 800_000
 
 
+def test_pause_between_two_steps_earns_only_one_burst_of_messages():
+    pace = pace_of(queue_messages=64)
+    small = publication(1, size=1)
+    pacer = Pacer()
+    for _ in range(2_000):
+        pacer.add("a", small, pace)
+    frames_due(pacer, pace, 0.0)
+    for _ in range(3 * pace.burst_messages):
+        pacer.add("a", small, pace, is_new=True)
+    frames_due(pacer, pace, 0.1)  # The step is full, and three bursts of credit are left.
+    delivered = frames_due(pacer, pace, 10.0)
+    while pacer.due_at < 10.1:
+        delivered += frames_due(pacer, pace, pacer.due_at)
+    # The pause adds one burst, and each 20 ms another.
+    assert len(delivered) // len(small) <= (3 + 1 + 5) * pace.burst_messages
+
+
 def test_unused_credit_does_not_speed_up_the_next_catch_up():
     pace = pace_of(queue_bytes=512 << 10)
     pacer = Pacer()
