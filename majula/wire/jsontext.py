@@ -250,8 +250,10 @@ def _has_long_number(shape: bytes) -> bool:
     return b" 0" + _LONG_NUMBER in b" " + shape or b"-" + _LONG_NUMBER in shape
 
 
-# Strings and whole numbers match too, so that no search begins within them.
-_find_fractions = re.compile(rb'"(?:[^"\\]++|\\.)*+"|(-?[0-9]++[.eE][0-9.eE+-]++|-0)|[0-9]++').findall
+# Strings and whole numbers match too, so that no search begins within them. That includes a string that is cut off.
+_find_fractions = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|(-?[0-9]++[.eE][0-9.eE+-]++|-0)|[0-9]++').findall
+# A float prints as it was typed unless it has a last zero, an exponent, 16 digits or four leading zeros, or is `-0`.
+_find_odd_number = re.compile(rb"\.[0-9]+0(?![0-9])|[0-9][eE]|[0-9.]{17}|0\.0000|-0(?!\.)").search
 
 
 def fractions(text: bytes) -> list[str]:
@@ -261,6 +263,8 @@ def fractions(text: bytes) -> list[str]:
 
 def has_own_spelling(text: bytes) -> bool:
     """Whether valid JSON has a number that decoding and encoding may write in another way, as `3.10` becomes `3.1`."""
+    if not _find_odd_number(text):
+        return False
     # Encoders differ in their exponents, as in 1e+16 and 1e16.
     return any("e" in number or number != repr(float(number)) for number in fractions(text))
 

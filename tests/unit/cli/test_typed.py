@@ -19,6 +19,7 @@ from majula.api.sdk.store import Store
 from majula.errors import InvalidRequest
 from majula.store.operations import NewMessage
 from majula.wire.headers import JSON
+from majula.wire.jsontext import has_own_spelling
 from majula.wire.values import Encoded, encode_value
 
 NUMBERS = st.from_regex(r"-?(0|[1-9][0-9]{0,21})(\.[0-9]{1,20})?([eE][+-]?[0-9]{1,3})?", fullmatch=True)
@@ -125,3 +126,8 @@ async def test_first_record_may_follow_blank_lines_and_keep_its_text(monkeypatch
 async def test_other_input_keeps_all_its_lines(monkeypatch, capsys, first: bytes, raw: bool) -> None:
     messages, error = await read(monkeypatch, first + b"\n{}\n{green", raw=raw)
     assert (len(messages), error, capsys.readouterr().err) == (3, "", "")
+
+
+@given(st.from_regex(r"-?(0|[1-9][0-9]{0,16})\.[0-9]{1,18}", fullmatch=True))
+def test_decimal_has_its_own_spelling_exactly_if_a_float_prints_another(number):
+    assert has_own_spelling(f"[{number}]".encode()) == (repr(float(number)) != number)

@@ -265,3 +265,9 @@ def test_record_of_json_text_is_as_large_as_what_programs_get():
 def test_json_text_must_be_json_and_the_only_content(fields):
     with pytest.raises(InvalidRequest):
         record_of(NewMessage("t", **fields), 1_000)
+
+
+def test_text_that_is_cut_off_within_a_string_is_captured_as_bytes():
+    """A search that began anew at each of its quotes would take an hour."""
+    data = b'{"price": 1.50, "text": "' + b'\\"' * 400_000
+    assert records.message_of("t", JSON, data, None, "").data == data
