@@ -70,7 +70,7 @@ class GatewayCaptures:
             self._must_ask = False
             asked_bytes = gateway.switch.captures.pending_bytes
             await asyncio.gather(*map(self._ask, gateway.settings.captures))
-            gateway.switch.captures.caught_up(asked_bytes)
+            gateway.switch.captures.caught_up(asked_bytes, gateway.loop.time())
             gateway.wake()
 
     async def _ask(self, store: str) -> None:

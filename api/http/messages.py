@@ -109,7 +109,8 @@ async def publish(context: GatewayContext, http: web.Request, request: PublishRe
     encoding, message = _payload_of(request, nesting=context.settings.limits.nesting)
     head = Publish(request.topic, encoding, RETAIN if request.retain else 0, 0, "", request.headers)
     answer = json_answer(PublishAnswer("published", request.topic))
-    if request.retain:  # the topic manager confirms it, to a session
+    # Only a session can wait for the topic manager, or for the stores that capture.
+    if request.retain or context.switch.captures.must_wait(request.topic, len(message)):
         with attached(context, http) as asker:
             await asker.ask(head, encode_run([message]))
     else:

@@ -344,7 +344,7 @@ async def take_packages(context: GatewayContext, http: web.Request, request: Pac
     """Serve `POST /majula/v1/sessions/{session}/packages`."""
     session = await http.app[SESSIONS].find(http, request.session)
     session.receive(request.packages)
-    if backpressure := session.session.take_backpressure():
+    while backpressure := session.session.take_backpressure():
         await until_relieved(backpressure)
     return json_answer(PackagesAnswer(len(request.packages)), 202)
 

@@ -1,7 +1,8 @@
 """What a gateway does so that the stores of its node capture each publication that it confirms.
 
 A publisher must not be faster than a store. So the gateway counts the bytes that it confirms on captured topics, and its actor
-asks the stores whether they have caught up. While a window of bytes waits for that answer, such publishers are not read.
+asks the stores whether they have caught up. A publication that does not fit into the window of those bytes waits undelivered for that
+answer, and its publisher is not read. Holding publishers only afterwards would let each of them exceed the window.
 
 At the node's stop, the client of a store stays connected, and reads its last messages after all gateways have drained. So each
 gateway ends its drain with two steps. It confirms no further publication on captured topics. And it makes sure that the other
@@ -10,17 +11,17 @@ gateways have read the earlier ones, because the store may be a client of any of
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from majula.errors import Draining
 from majula.gateway.egress import Egress
 from majula.gateway.mesh.peers import Peer
-from majula.gateway.session import Backpressure, Session
+from majula.gateway.session import Session
 from majula.gateway.settings import GatewaySettings
 from majula.messages.base import Role
 from majula.topics.names import levels_match
-from majula.wire.frames import encode_frame
+from majula.wire.frames import Span, encode_frame
 from majula.wire.headers import Ping, Pong
 
 CLIENT_PREFIX: Final = "capture:"
@@ -43,11 +44,16 @@ class Captures:
         patterns: the levels of each captured pattern.
         pending_bytes: the confirmed bytes with which the stores may not have caught up.
         ask_stores: is called when the actor must ask the stores, and then call `caught_up`.
+        deferred: the frames that wait, by their sessions. Those of a session are from one read of its transport.
+        receive: serves frames of a client. `ClientIngress` sets it.
     """
+
+    receive: Callable[[Session, bytes, Sequence[Span], float], None]
 
     def __init__(self, settings: GatewaySettings, egress: Egress, peers: Mapping[Role, Peer]) -> None:
         self.pending_bytes = 0
         self.ask_stores: Callable[[], None] = lambda: None
+        self.deferred: dict[Session, list[tuple[bytes, Sequence[Span]]]] = {}
         self._egress = egress
         self._peers = peers
         self._held: list[Callable[[], None]] = []
@@ -61,36 +67,55 @@ class Captures:
         queues = (settings.limits.queue_bytes, *settings.other_queue_bytes)
         self._window_bytes = min(queues) // 2 // len(queues)
 
-    def admit(self, topic: str, size_bytes: int) -> Backpressure | None:
-        """Count a publication that is about to be confirmed. Return what its publisher must wait for, if anything.
+    def must_wait(self, topic: str, size_bytes: int) -> bool:
+        """Return whether the stores must catch up before this publication is confirmed. A lone one may have any size."""
+        is_beyond_window = self.pending_bytes > 0 and self.pending_bytes + size_bytes > self._window_bytes
+        return is_beyond_window and self._is_captured(topic)
+
+    def admit(self, topic: str, size_bytes: int) -> None:
+        """Count a publication that is about to be confirmed.
 
         Raises:
             Draining: no store would capture it any more.
         """
-        levels = topic.split(".")
-        if not any(levels_match(pattern, levels) for pattern in self.patterns):
-            return None
+        if not self._is_captured(topic):
+            return
         if self._is_closed:
             raise Draining("this node is stopping, so its store would not capture the message; publish it again")
         self.pending_bytes += size_bytes + _OVERHEAD_BYTES
         # A store that keeps up answers before the window is full.
         if self.pending_bytes > self._window_bytes // 4:
             self.ask_stores()
-        if self.pending_bytes > self._window_bytes:
-            return self._hold
-        return None
 
-    def _hold(self, release: Callable[[], None]) -> None:
+    def hold(self, release: Callable[[], None]) -> None:
+        """Call `release` after the next answer of the stores."""
         self._held.append(release)
-        self.ask_stores()  # The last answer may have come since `admit`.
+        self.ask_stores()
 
-    def caught_up(self, size_bytes: int) -> None:
-        """Note that the stores have taken so many of the pending bytes, and let the publishers go on."""
+    def defer(self, session: Session, chunk: bytes, spans: Sequence[Span]) -> None:
+        """Keep a publication that must wait, or frames of its client behind it, until the next answer of the stores."""
+        self.deferred.setdefault(session, []).append((chunk, spans))
+        session.backpressure = self.hold
+        self.ask_stores()
+
+    def caught_up(self, size_bytes: int, now: float) -> None:
+        """Note that the stores have taken so many of the pending bytes, and let the publishers go on in their order."""
         self.pending_bytes -= size_bytes
+        deferred = self.deferred
+        self.deferred = {}
+        for session, reads in deferred.items():
+            for chunk, spans in reads:
+                self.receive(session, chunk, spans, now)
+
+        # A publisher whose frames are deferred again has new backpressure, so its transport goes on waiting.
         held = self._held
         self._held = []
         for release in held:
             release()
+
+    def _is_captured(self, topic: str) -> bool:
+        levels = topic.split(".")
+        return any(levels_match(pattern, levels) for pattern in self.patterns)
 
     def close(self, now: float) -> None:
         """Confirm no further captured publication, and ping the node's other gateways behind the earlier ones."""

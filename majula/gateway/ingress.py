@@ -95,9 +95,14 @@ class ClientIngress:
         self._session_changes = switch.session_changes
         self._local_requests = switch.local_requests
         self._captures = switch.captures
+        self._captures.receive = self.receive
 
     def receive(self, session: Session, chunk: bytes, spans: Sequence[Span], now: float) -> None:
         """Frames of one client, in order."""
+        captures = self._captures
+        if session in captures.deferred:
+            captures.defer(session, chunk, spans)
+            return
         session.received_frames += len(spans)
         self.frames += len(spans)
         routes: dict[bytes, Route] | None = None  # asked for at the first publication, and again after other work
@@ -151,6 +156,9 @@ class ClientIngress:
                     for mesh_route in route.mesh_routes:
                         mesh.publish(mesh_route, frame, count, now)
                     continue
+                if captures.pending_bytes and self._must_wait_for_stores(chunk, span):
+                    spans = self._defer_from(span, session, chunk, spans)
+                    break
                 before = publishing.messages
                 controls += self._serve(session, self._publish, chunk, span, now)
                 sent += publishing.messages - before
@@ -179,7 +187,7 @@ class ClientIngress:
         publishing.messages += fast
         sent += fast
         session.received_messages += sent
-        # The backpressure of retained values is not replaced, because the others may end much sooner.
+        # The backpressure of retained values and captures is not replaced, because the others may end much sooner.
         if fanout.published != fanned_out_before and fanout.is_congested():
             session.backpressure = session.backpressure or fanout.call_when_relieved
         elif self._budget.backlog and publishing.messages != published_before and len(chunk) >= _BULK_READ_BYTES:
@@ -224,7 +232,6 @@ class ClientIngress:
         """
         assert not header.flags and not header.request, "only a session can get an ACK"
         sent = size = 0
-        backpressure = None
         try:
             header_bytes = encode_header(header)
             frame = pack_frame(header_bytes, encode_run([message]))
@@ -235,7 +242,7 @@ class ClientIngress:
             if len(message) > self._limits.message_bytes:
                 raise too_large("the message", len(message), self._limits.message_bytes)
             if self._captures.patterns:
-                backpressure = self._captures.admit(header.topic, size)
+                self._captures.admit(header.topic, size)
             sent = self._publishing.deliver(route, frame, (0, PREFIX_BYTES + len(header_bytes), size), now)
             self._publishing.messages += sent
         except MajulaError:
@@ -245,9 +252,27 @@ class ClientIngress:
             meter.charge(messages=sent, size=size, controls=0, now=now)
         if route.is_crowded and self._egress.fanout.is_congested():
             return self._egress.fanout.call_when_relieved
-        return backpressure
+        return None
 
     # --- inside
+
+    def _must_wait_for_stores(self, chunk: bytes, span: Span) -> bool:
+        """Whether this is a confirmed publication that a store would capture, and cannot take now."""
+        try:
+            header = read_header(chunk, span)
+        except ProtocolError:
+            return False  # `_publish` ends the session for it.
+        start, _, end = span
+        return isinstance(header, Publish) and header.request != 0 and self._captures.must_wait(header.topic, end - start)
+
+    def _defer_from(self, first: Span, session: Session, chunk: bytes, spans: Sequence[Span]) -> Sequence[Span]:
+        """Defer this frame and the later ones. Returns those that were served."""
+        served = spans.index(first)
+        self._captures.defer(session, chunk, spans[served:])
+        # They are counted when they come again.
+        session.received_frames -= len(spans) - served
+        self.frames -= len(spans) - served
+        return spans[:served]
 
     def _serve(
         self, session: Session, serve: Callable[[Session, bytes, Span, float], None], chunk: bytes, span: Span, now: float
@@ -296,7 +321,7 @@ class ClientIngress:
         if body == end:
             raise InvalidRequest("a PUBLISH holds at least one message")
         if self._captures.patterns and header.request:
-            session.backpressure = self._captures.admit(header.topic, end - start) or session.backpressure
+            self._captures.admit(header.topic, end - start)
         if header.flags & RETAIN:
             clock = self._session_changes.clock
             run = chunk[body:end]

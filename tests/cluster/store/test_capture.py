@@ -5,6 +5,7 @@ import json
 from contextlib import suppress
 from itertools import count
 
+import aiohttp
 import pytest
 
 import majula
@@ -116,9 +117,16 @@ async def test_confirmed_burst_that_exceeds_all_queues_waits_for_the_store():
         clients = [await node.connect() for _ in range(4)]
         payload = bytes(50_000)
         await asyncio.gather(*(client.publish("sensors.camera", payload, ack=True) for client in clients for _ in range(200)))
+
+        # Each of these could exceed the window by its one message.
+        picture = bytes(600_000)
+        clients += [await node.connect() for _ in range(16)]
+        async with aiohttp.ClientSession(node.url(), raise_for_status=True) as http:
+            posts = [http.post("/majula/v1/topics/sensors.camera/raw", data=picture) for _ in range(20)]
+            await asyncio.gather(*posts, *(client.publish("sensors.camera", picture, ack=True) for client in clients))
         await restart(node)
         (line,) = (await (await node.connect()).stores()).stores
-        assert line.messages == 800
+        assert line.messages == 840
 
 
 async def test_event_tells_of_the_gap_after_a_kill_of_the_store_a_gateway_or_the_node():

@@ -5,7 +5,8 @@ from types import SimpleNamespace
 from majula.actors.gateway.captures import GatewayCaptures
 from majula.gateway.captures import CLIENT_PREFIX, Captures
 from majula.gateway.settings import GatewaySettings
-from majula.wire.headers import Ack, Reconnect
+from majula.wire.frames import encode_frame, encode_run
+from majula.wire.headers import Ack, Publish, Reconnect
 from tests.unit.gateway.clients import subscriber
 from tests.unit.gateway.world import Node
 
@@ -53,7 +54,7 @@ def captures_of(node: Node) -> Captures:
     return captures
 
 
-def test_confirmed_publisher_is_held_while_the_stores_are_a_window_behind():
+def test_confirmed_publication_beyond_the_window_waits_with_all_behind_it():
     node = Node()
     captures = captures_of(node)
     publisher = node.client()
@@ -69,26 +70,42 @@ def test_confirmed_publisher_is_held_while_the_stores_are_a_window_behind():
 
     publisher.publish("sensors.roof", bytes(800_000), request=5)
     publisher.publish("sensors.roof", bytes(800_000), request=6)
+    publisher.publish("chat", b"behind it", request=7)
     publisher.session.take_backpressure()(lambda: calls.append("released"))
-    assert "released" not in calls
-    captures.caught_up(captures.pending_bytes)
-    assert calls[-1] == "released"
+    assert [answer.request for answer in publisher.headers()] == [1, 2, 3, 4, 5]
+    assert not node.switches[0].is_idle()
+
+    for _ in range(2):
+        captures.caught_up(captures.pending_bytes, node.now)
+    node.settle()
+    assert [answer.request for answer in publisher.headers()] == [6, 7]
+    assert (calls.count("released"), publisher.session.received_frames) == (1, 10)
 
 
-def test_held_publisher_is_released_only_once():
-    captures = captures_of(Node())
-    calls = []
-    captures.admit("sensors.roof", 4 << 20)(lambda: calls.append("released"))
-    captures.caught_up(captures.pending_bytes)
-    captures.caught_up(0)
-    assert calls == ["released"]
+def test_many_publishers_together_stay_within_the_window_and_keep_their_order():
+    node = Node()
+    captures = captures_of(node)
+    store = subscriber(node, "sensors.>", pattern=True)
+    publishers = [node.client() for _ in range(10)]
+    for name, publisher in enumerate(publishers):
+        runs = [encode_run([bytes([name, number]) * 300_000]) for number in range(3)]
+        publisher.send_bytes(b"".join(encode_frame(Publish("sensors.roof", 0, 0, 1), run) for run in runs))
+    captured = []
+    while window := store.messages():
+        assert len(window) <= 3
+        captured += [tuple(message[:2]) for message in window]
+        captures.caught_up(captures.pending_bytes, node.now)
+        node.settle()
+    assert captured == [(name, number) for name in range(10) for number in range(3)]
 
 
-def test_window_fits_the_smallest_queue_of_the_node():
+def test_window_fits_the_smallest_queue_of_the_node_and_takes_a_lone_message_of_any_size():
     captures = captures_of(Node())
     captures.apply_settings(GatewaySettings(port=1, captures=CAPTURES, other_queue_bytes=(400_000,)))
-    assert captures.admit("sensors.roof", 90_000) is None
-    assert captures.admit("sensors.roof", 20_000) is not None
+    assert not captures.must_wait("sensors.roof", 300_000)
+    captures.admit("sensors.roof", 90_000)
+    assert not captures.must_wait("sensors.roof", 9_000)
+    assert captures.must_wait("sensors.roof", 20_000)
 
 
 def test_drain_sends_all_clients_away_but_the_one_by_which_a_store_captures():
