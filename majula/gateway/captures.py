@@ -1,8 +1,8 @@
 """What a gateway does so that the stores of its node capture each publication that it confirms.
 
 A publisher must not be faster than a store. So the gateway counts the bytes that it confirms on captured topics, and its actor
-asks the stores whether they have caught up. A publication that does not fit into the window of those bytes waits undelivered for that
-answer, and its publisher is not read. Holding publishers only afterwards would let each of them exceed the window.
+asks the stores whether they have caught up. A publication that does not fit into the window of those bytes waits for that
+answer, undelivered, and its publisher is not read. Holding publishers only afterwards would let each of them exceed the window.
 
 At the node's stop, the client of a store stays connected, and reads its last messages after all gateways have drained. So each
 gateway ends its drain with two steps. It confirms no further publication on captured topics. And it makes sure that the other

@@ -122,7 +122,7 @@ async def test_confirmed_burst_that_exceeds_all_queues_waits_for_the_store():
         picture = bytes(600_000)
         clients += [await node.connect() for _ in range(16)]
         async with aiohttp.ClientSession(node.url(), raise_for_status=True) as http:
-            posts = [http.post("/majula/v1/topics/sensors.camera/raw", data=picture) for _ in range(20)]
+            posts = [http.post("/majula/v1/topics/sensors.camera/messages?raw=true", data=picture) for _ in range(20)]
             await asyncio.gather(*posts, *(client.publish("sensors.camera", picture, ack=True) for client in clients))
         await restart(node)
         (line,) = (await (await node.connect()).stores()).stores

@@ -270,4 +270,4 @@ def test_json_text_must_be_json_and_the_only_content(fields):
 def test_text_that_is_cut_off_within_a_string_is_captured_as_bytes():
     """A search that began anew at each of its quotes would take an hour."""
     data = b'{"price": 1.50, "text": "' + b'\\"' * 400_000
-    assert records.message_of("t", JSON, data, None, "").data == data
+    assert message_of("t", JSON, data, None, "").data == data
