@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -14,14 +14,18 @@ from majula.config import NodeConfig
 from majula.config.files import replace_file
 from majula.config.moving import dialing_channel
 from majula.datadir import COPY, decode_stored, load_file, store_file
-from majula.errors import ConfigError
+from majula.errors import ConfigError, Unavailable
 from majula.identity.certificate import read_certificate, to_pem
 from majula.identity.files import ADDRESS, SERVERS, store_certificates
 from majula.identity.operations import invite_command
 from majula.identity.settings import NODE_CERTIFICATE
 from majula.proxy.entries import Entries, decode_entries
 from majula.runner.exits import USAGE, NodeExit
+from majula.sqlite_file import FAILURES
 from majula.system import files
+from majula.topics.retained import place_of
+from majula.topics.retained_file import FILE as RETAINED_FILE
+from majula.topics.retained_file import RetainedFile
 from majula.transfer.job import Job
 
 _OF_FORMER_MESH: Final = (SERVERS, ADDRESS, "last_seen.json", "peer_addresses.json", "server_address.*.json")
@@ -49,9 +53,22 @@ def store(file: Path, text: bytes, data_dir: Path, certificate: bytes, root: byt
     for pattern in _OF_FORMER_MESH:
         for path in (*data_dir.glob(pattern), *data_dir.glob(pattern + COPY)):
             files.remove(path)
+    _drop_foreign_values(data_dir / RETAINED_FILE, read_certificate(certificate).node_id)
     if (data_dir / NODE_CERTIFICATE).exists():  # one without the authority's would be refused
         store_file(data_dir / NODE_CERTIFICATE, to_pem(certificate))
     store_certificates(data_dir, certificate, root)
+
+
+def _drop_foreign_values(path: Path, node_id: str) -> None:
+    """Keep only the node's own retained values. It would pass those of the former mesh on to the new one."""
+    with closing(RetainedFile(path)) as file:
+        try:
+            records = file.read().records
+            if records:
+                own = {key: value for key, value in records.items() if place_of(value)[1] == node_id}
+                file.write(own, is_whole=True)
+        except (*FAILURES, Unavailable):
+            file.remove()  # The change of the mesh has begun, and must not stop for this file.
 
 
 def say_kept(config: NodeConfig) -> None:

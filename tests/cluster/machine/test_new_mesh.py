@@ -32,6 +32,9 @@ def test_member_and_further_server_keep_their_data_and_forget_the_former_mesh(ma
     former = machines.authority()
     home = machines.member(former, "home")
     home.run("majula store create orders && majula store append orders orders.new 4711 && majula expose 5432 --to laptop")
+    home.run("majula pub own 1 --retain")
+    former.run("majula pub foreign 1 --retain")
+    home.run("majula sub foreign --retained --count 1")
     machines.member(former, "laptop").run("majula down")
     former.run("majula nodes remove laptop")
     second = public_address()
@@ -54,6 +57,7 @@ def test_member_and_further_server_keep_their_data_and_forget_the_former_mesh(ma
     said = home.run(NEW_MESH, invite)  # while it is linked in the former mesh
     assert "home is linked to vps" in said and "laptop: the exposed port 5432" in said
     assert sum(store["messages"] for store in answer(home, "store list")["stores"]) == 1
+    assert [line["topic"] for line in answer(home, "topics")["topics"] if line.get("retained_bytes")] == ["own"]
     assert servers_at(home) == {"vps": first}
     assert {line["node"] for line in answer(home, "nodes --all")["nodes"]} == {"home", "vps"}
     assert "is up already" in home.run(NEW_MESH, invite)
