@@ -164,5 +164,6 @@ class RetainedSaver:
 
 async def remove_file(data_dir: Path) -> None:
     """Delete the file of a node that keeps its values only in memory. Otherwise they would return when that is turned back."""
-    with suppress(OSError):  # The next start tries again.
-        await asyncio.get_running_loop().run_in_executor(_DISK, RetainedFile(data_dir / FILE).remove)
+    for name in (FILE, DAMAGED):
+        with suppress(OSError):  # The next start tries again.
+            await asyncio.get_running_loop().run_in_executor(_DISK, RetainedFile(data_dir / name).remove)

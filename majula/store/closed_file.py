@@ -28,7 +28,7 @@ def count_waiting(path: Path, now: float, wall: float) -> int | None:
 
 
 def delete(path: Path) -> None:
-    """Delete the file, its logs and its reserve. The damaged files that a repair has kept stay. Raises OSError."""
-    for part in (path.with_suffix(".reserve"), foreign_log_of(path), log_of(path), path):
+    """Delete the file, its logs, reserve and marker. The damaged files that a repair has kept stay. Raises OSError."""
+    for part in (path.with_suffix(".reserve"), path.with_suffix(".capturing"), foreign_log_of(path), log_of(path), path):
         files.remove(part)
     sync_directory(path.parent)

@@ -257,5 +257,6 @@ async def test_keys_that_have_left_the_table_do_not_pile_up(path, monkeypatch):
 
 async def test_turning_the_file_off_deletes_it(path):
     write(path, MANY)
+    write(path.with_name(DAMAGED), MANY)
     await remove_file(path.parent)
     assert not list(path.parent.iterdir())
