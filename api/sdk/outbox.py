@@ -2,11 +2,12 @@
 
 Messages collect in a batch, whose frames are built together. Only consecutive messages for one topic share a frame, so the order
 of one publisher is kept. The outbox calls `schedule_flush` once when it is no longer empty, and `flush` when a whole batch waits.
-`take` returns all that waits. Pure.
+`take` returns all that waits.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from typing import Literal
 
@@ -72,6 +73,8 @@ class Outbox:
         self.published = 0
         self.retained = 0
         """A count that grows with each message that has `retain`."""
+        self.retained_at = 0.0
+        """When the last such message was published."""
         self._taken = 0  # of the published messages
 
     def attach(self, *, schedule_flush: Callable[[], None], flush: Callable[[], None]) -> None:
@@ -108,6 +111,7 @@ class Outbox:
             encoding, data = self._encode(payload)
             key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
             if retain:
+                self.retained_at = time.monotonic()
                 self.retained += 1
         room = self._room_bytes - 4 - len(data)
         if room < 0:
@@ -133,6 +137,7 @@ class Outbox:
             encoding, data = self._encode(payload)
             key = (topic, encoding, RETAIN if retain else 0, tuple(headers.items()) if headers else None)
             if retain:
+                self.retained_at = time.monotonic()
                 self.retained += 1
         self.check_size(data)
         head = self._known_heads.get(key) or self._make_head(topic, key)

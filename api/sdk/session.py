@@ -252,10 +252,10 @@ class Session:
         """Return when the gateway has read everything that this client has sent so far, and its retained values are stored.
 
         Raises:
-            ConnectionLost: the connection broke, or there is none.
+            ConnectionLost: the connection broke, or there is none; or an earlier one broke with retained values under way.
             DeadlineExceeded: it did not answer in time.
-            LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but is
-                not retained. The error is that of the first such message.
+            LimitReached, TooLarge, Overloaded, Unavailable, PermissionDenied: a message with `retain` since the last flush is not
+                retained. The error is that of the first such message.
         """
         await self._ping(timeout_s)
         self._reports.raise_not_retained()
@@ -478,7 +478,22 @@ class Session:
         if connection is not None and self._core.phase is Phase.CLOSED:
             self._last_connection = connection
 
+    def _note_unsettled_retained(self) -> None:
+        """Keep an error for `flush` and `close` if the session that ends may take retained values with it."""
+        if self._loop is None or self._core.welcome is None or self._outbox.retained == self._settled_retained:
+            return
+        # A gateway that has lived on after the last value has settled it. So does one that asks its clients to leave.
+        silent_s = self._loop.time() - self._core.heard_at
+        if time.monotonic() - self._outbox.retained_at > silent_s + FLUSH_S:
+            return
+        is_closed = self._core.phase is Phase.CLOSED
+        has_broken = self._writer.is_open and not is_closed
+        if has_broken or (is_closed and self._outbox.waiting_messages):
+            text = "the connection has ended before the last messages with `retain` were confirmed, so they may not be retained"
+            self._reports.note_not_retained(ConnectionLost(text))
+
     def _end_session(self, error: MajulaError) -> None:
+        self._note_unsettled_retained()
         self._writer.is_open = False
         self._writer.connection = None
         if self._renewing is not None:

@@ -195,6 +195,11 @@ class SessionCore:
         return len(self._open.requests)
 
     @property
+    def heard_at(self) -> float:
+        """When the gateway has last sent anything."""
+        return self._heard_at
+
+    @property
     def can_request(self) -> bool:
         """Whether a request would be sent now."""
         return self.phase in _SERVING and len(self._open.requests) + len(self._open.pings) < MAX_REQUESTS

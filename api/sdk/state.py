@@ -276,8 +276,8 @@ class Reports:
     def refusal(self, error: MajulaError, method: str, now: float) -> None:
         """Log one line a second at most, because refusals often come by the thousand. `refused` counts all."""
         self.refused += 1
-        if self._not_retained is None and "not_retained" in error.detail:
-            self._not_retained = error
+        if "not_retained" in error.detail:
+            self.note_not_retained(error)
         if now < self._refusals_from:
             self._unlogged += 1
             return
@@ -285,6 +285,11 @@ class Reports:
         self._refusals_from = now + _REFUSAL_LOG_S
         self._unlogged = 0
         _log.warning("request.refused method=%s code=%s error=%s%s", method, error.code, error, more)
+
+    def note_not_retained(self, error: MajulaError) -> None:
+        """Keep an error for `raise_not_retained`, unless an earlier one waits."""
+        if self._not_retained is None:
+            self._not_retained = error
 
     def raise_not_retained(self) -> None:
         """Raise the first refusal of a retained value since the last call, if there was one."""

@@ -188,10 +188,10 @@ class Session(Wrapper[AsyncClient]):
         """Return when the gateway has read everything that this client has sent so far, and its retained values are stored.
 
         Raises:
-            ConnectionLost: the connection broke, or there is none.
+            ConnectionLost: the connection broke, or there is none; or an earlier one broke with retained values under way.
             DeadlineExceeded: it did not answer in time.
-            LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but is
-                not retained. The error is that of the first such message.
+            LimitReached, TooLarge, Overloaded, Unavailable, PermissionDenied: a message with `retain` since the last flush is not
+                retained. The error is that of the first such message.
         """
         self._thread.wait(self._async.flush(timeout_s=timeout_s))
 

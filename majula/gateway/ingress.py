@@ -301,6 +301,8 @@ class ClientIngress:
         else:
             if isinstance(header, Result):
                 self._calls.result_refused(session, header, error, now)
+            elif isinstance(header, Publish) and header.flags & RETAIN:
+                error.detail["not_retained"] = header.topic  # The client's next `flush` raises such an error.
             request = getattr(header, "request", 0)
             self._egress.refuse(session, request, type(header).__name__.upper(), error, now)
 

@@ -51,7 +51,7 @@ class RetainedPublishers:
             self.stalls_at = now + STALLED_S
         if not self.retaining.add(Unsettled(session, request, value)):
             text = f"the message to {value.topic} was published but not retained: too many values are under way"
-            raise Overloaded(text, retry_after_s=1.0, not_retained=value.topic)
+            raise Overloaded(text, retry_after_s=1.0)
         if self._is_congested():
             session.backpressure = self._call_when_relieved
 

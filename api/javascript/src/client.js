@@ -83,7 +83,6 @@ class Client extends Unproxied {
   #renewal;
   #watchesEnd = new AbortController();
   #callEnded = new Change();
-  #settledRetained = 0; // the count of retained values at the last flush
 
   /**
    * @param {Session} session
@@ -240,13 +239,13 @@ class Client extends Unproxied {
   /** @type {api.Client["flush"]} */
   async flush(options) {
     const { timeoutMs = ASK_MS, signal } = checkOptions(options, WAIT_OPTIONS);
-    const { retainedCount } = this.#topics;
+    const { retainedCount } = this.#session;
     /** @param {number} number */
     const write = (number) => this.#session.ping(() => this.#requests.answer(number, () => undefined));
     // A later connection cannot confirm what was written to this one.
     if (this.#session.hasWrittenAll) await this.#requests.sendNow({ write }, { timeoutMs, signal });
     else await this.#requests.send({ write }, { timeoutMs, signal });
-    this.#settledRetained = retainedCount;
+    this.#session.settledRetained = Math.max(this.#session.settledRetained, retainedCount);
     this.#throwNotRetained();
   }
 
@@ -274,16 +273,16 @@ class Client extends Unproxied {
   }
 
   async close() {
-    const isUnsettled = () => this.#topics.retainedCount !== this.#settledRetained;
+    const session = this.#session;
     // They need the connection to hand their messages back. This also marks the client as closing while it waits.
-    if (this.#consumers.running.size || isUnsettled()) await this.#consumers.close();
+    if (this.#consumers.running.size || session.hasUnsettledRetained) await this.#consumers.close();
     try {
-      if (this.#session.isOpen && isUnsettled()) await this.flush();
+      if (session.isOpen && session.hasUnsettledRetained) await this.flush();
     } catch (error) {
       // Another call may have closed the client, after a flush of its own.
-      if (isUnsettled() || !(error instanceof ConnectionLost)) throw error;
+      if (session.hasUnsettledRetained || !(error instanceof ConnectionLost)) throw error;
     } finally {
-      await this.#session.close();
+      await session.close();
     }
     this.#throwNotRetained();
   }

@@ -64,6 +64,9 @@ export class Session {
   mayHandlersCall = false;
   /** @type {MajulaError | undefined} The first refusal of a retained value that `flush` has not thrown yet. */
   notRetained;
+  /** The messages that were published with `retain` and without `ack`, and how many of them the gateway has settled. */
+  retainedCount = 0;
+  settledRetained = 0;
 
   /** @type {"dialling" | "greeting" | "restoring" | "open" | "leaving" | "waiting" | "cached" | "closed"} */
   #phase = "waiting";
@@ -214,7 +217,18 @@ export class Session {
     if (this.isClosed) throw this.#closedError();
   }
 
+  get hasUnsettledRetained() {
+    return this.retainedCount !== this.settledRetained;
+  }
+
+  #noteUnsettledRetained() {
+    if (!this.hasUnsettledRetained) return;
+    const text = "the connection has ended before the last messages with `retain` were confirmed, so they may not be retained";
+    this.notRetained ??= new ConnectionLost(text);
+  }
+
   async close() {
+    if (!this.isClosed && this.#isHolding) this.#noteUnsettledRetained();
     if (!this.isClosed) this.#end(undefined);
     await this.closed;
   }
@@ -439,7 +453,10 @@ export class Session {
       },
       received: (header, body) => this.#received(header, body),
       heard: () => this.#failover?.heard(),
-      confirmed: () => this.#roomChanged(),
+      confirmed: () => {
+        if (!this.#isHolding && !this.#connection?.backlogMessages) this.settledRetained = this.retainedCount;
+        this.#roomChanged();
+      },
       lost: async (error) => {
         const cause = this.#connection?.wasOpen ? (this.#farewell ?? error) : await address.refusal(token, signal);
         if (!signal.aborted) this.#lose(cause);
@@ -582,6 +599,7 @@ export class Session {
     if (this.isClosed) return; // by a handler whose signal has aborted
     this.#timer = setTimeout(() => this.#dial(), retryInMs);
     const dropped = connection?.backlogMessages ?? 0;
+    if (dropped) this.#noteUnsettledRetained();
     if (dropped && !this.#options.onState) {
       this.report(new ConnectionLost(`the connection broke, and the gateway may lack ${dropped} publications`, { dropped }));
     }

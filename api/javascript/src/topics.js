@@ -62,8 +62,6 @@ export function levelsMatch(pattern, topic) {
  */
 
 export class Topics {
-  /** The messages that were published with `retain`, and without `ack`. */
-  retainedCount = 0;
   #session;
   #requests;
   #standing;
@@ -122,7 +120,7 @@ export class Topics {
     }
     const isPlain = !retain && !headers;
     session.publication(isPlain ? [PUBLISH, topic, encoding] : [PUBLISH, topic, encoding, flags, 0, "", headers], data);
-    if (retain) this.retainedCount += 1;
+    if (retain) session.retainedCount += 1;
     return session.hasRoom ? undefined : session.untilRoom();
   }
 

@@ -209,8 +209,9 @@ export interface Client extends AsyncDisposable {
    * Resolves when the gateway has read all that was written to this connection, or that waits for the next, and the retained values
    * among that are stored.
    *
-   * @throws LimitReached, TooLarge, Overloaded, Unavailable: a message with `retain` was published since the last flush, but
+   * @throws LimitReached, TooLarge, Overloaded, Unavailable, PermissionDenied: a message with `retain` since the last flush
    *   is not retained.
+   * @throws ConnectionLost: the connection broke; or an earlier one broke with retained values under way.
    */
   flush(options?: WaitOptions): Promise<void>;
 

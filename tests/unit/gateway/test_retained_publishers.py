@@ -206,3 +206,10 @@ def test_bursts_of_any_size_lose_no_value(seed):
         stored |= {value.topic: int.from_bytes(last_of_run(frame_body(value.frame))) for value in settle(node)}
     assert stored == wanted
     assert not any(client.frames() for client in clients)
+
+
+def test_refused_publication_is_marked_as_not_retained_only_if_it_has_that_flag():
+    client = Node().client()
+    for flags in (RETAIN, 0):
+        client.publish("$SYS.a", b"1", flags=flags)
+    assert [error.detail.get("not_retained") for error in client.headers()] == ["$SYS.a", None]

@@ -1,0 +1,68 @@
+"""`flush` and `close` after a connection has ended with retained values under way."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+import majula
+from majula.api.sdk import outbox
+from majula.errors import ConnectionLost
+from majula.wire.headers import Hello, Publish, Reconnect
+from tests.unit.sdk.gateway import FakeGateway
+from tests.waiting import until
+
+
+@pytest.fixture
+async def gateway(tmp_path):
+    fake = await FakeGateway(tmp_path / "g.sock").start()
+    yield fake
+    await fake.stop()
+
+
+async def publisher(gateway, **options):
+    client = await majula.connect(gateway.address, **options)
+    await client.publish("door", "open", retain=True)
+    await gateway.until(lambda: gateway.of(Publish))
+    return client
+
+
+async def until_reconnected(gateway, client):
+    await until(lambda: len(gateway.of(Hello)) == 2 and client.state.name == "connected")
+
+
+async def test_flush_raises_once_after_a_connection_has_broken_with_a_new_value(gateway):
+    client = await publisher(gateway)
+    gateway.cut()
+    await until_reconnected(gateway, client)
+    with pytest.raises(ConnectionLost, match="may not be retained"):
+        await client.flush()
+    await client.close()
+
+
+@pytest.mark.parametrize("way", ["flushed", "long ago", "asked to leave"])
+async def test_value_that_is_settled_is_no_error_when_its_connection_ends(gateway, monkeypatch, way):
+    if way == "long ago":
+        an_hour_ago = outbox.time.monotonic() - 3_600
+        monkeypatch.setattr(outbox, "time", SimpleNamespace(monotonic=lambda: an_hour_ago))
+    client = await publisher(gateway)
+    if way == "flushed":
+        await client.flush()
+    if way == "asked to leave":
+        gateway.sessions[0].send(Reconnect())
+    else:
+        gateway.cut()
+    await until_reconnected(gateway, client)
+    await client.close()
+    assert client.state.name == "closed"
+
+
+async def test_close_raises_if_a_value_has_never_left_the_client(gateway):
+    has_lost_it = asyncio.Event()
+    client = await publisher(gateway, on_state=lambda state: state.name == "disconnected" and has_lost_it.set())
+    await client.flush()
+    await gateway.stop()
+    await has_lost_it.wait()
+    await client.publish("door", "shut", retain=True)
+    with pytest.raises(ConnectionLost, match="may not be retained"):
+        await client.close()
