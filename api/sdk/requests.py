@@ -22,6 +22,7 @@ from majula.config import operations as config
 from majula.config.operations import ChannelLine, Revision
 from majula.election.operations import ElectionStatusRequest
 from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
+from majula.flow.operations import BroadcastRequest
 from majula.operations import Operation
 from majula.raft.operations import WRITES, ChangesRequest
 from majula.routing import operations as routing
@@ -32,10 +33,11 @@ from majula.telemetry import operations as telemetry
 from majula.telemetry.operations import EventLine, TapAnswer
 from majula.tunnel import operations as tunnel
 from majula.tunnel.operations import TunnelLine
-from majula.wire.headers import JSON, Request, check_name
+from majula.wire.headers import JSON, MSGPACK, Encoding, Request, check_name
 from majula.wire.models import encodable, plain
 from majula.wire.options import without_defaults
 from majula.wire.outcomes import NOT_APPLIED, UNKNOWN, outcome_of, with_outcome
+from majula.wire.values import Encoded
 
 ASK_S = 10.0
 """The default timeout of a request. A role that was killed is back within 4 s, and a gateway gives up after 10 s."""
@@ -76,9 +78,9 @@ class Requests(Session):
         try:
             check_name(node, what="node", may_be_empty=True)
             deadline = self._running_loop().time() + check_timeout(timeout_s)
-            body = _encode(operation, request)
+            encoding, body = _encode(operation, request)
             self._outbox.check_size(body)
-            header = Request(0, operation.name, node=node, timeout_ms=_timeout_ms(operation, request, node, timeout_s))
+            header = Request(0, operation.name, encoding, node=node, timeout_ms=_timeout_ms(operation, request, node, timeout_s))
             is_sent = self._core.can_request
             reply = await self._request(lambda ticket: events.SendRequest(header, ticket, deadline, body, _is_long_poll(request)))
             return _decode(operation, reply)
@@ -286,9 +288,13 @@ def _is_long_poll(request: msgspec.Struct) -> bool:
     return isinstance(request, ChangesRequest) and request.wait_s > 0
 
 
-def _encode(operation: Operation, request: msgspec.Struct) -> bytes:
+def _encode(operation: Operation, request: msgspec.Struct) -> tuple[Encoding, bytes]:
+    # A broadcast has the encoding of its request, so JSON text needs a request in JSON.
+    if isinstance(request, BroadcastRequest) and isinstance(request.message, Encoded) and request.message.encoding == JSON:
+        with_text = msgspec.structs.replace(request, message=msgspec.Raw(request.message.data))
+        return JSON, msgspec.json.encode(without_defaults(with_text))
     try:
-        return msgspec.msgpack.encode(encodable(without_defaults(request)), enc_hook=plain)
+        return MSGPACK, msgspec.msgpack.encode(encodable(without_defaults(request)), enc_hook=plain)
     except (TypeError, OverflowError, ValueError, RecursionError, BufferError) as error:
         raise InvalidRequest(f"{operation.name}: the request cannot be sent: {error}") from None
 

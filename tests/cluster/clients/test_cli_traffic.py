@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import subprocess
@@ -157,8 +158,11 @@ def test_message_to_nobody_fails_with_its_code(shell: Terminal) -> None:
 
 def test_broadcast_says_how_many_have_it(shell: Terminal) -> None:
     asyncio.run(until_deserted(shell.node))
-    with majula.sync.connect(shell.address):
+    with majula.sync.connect(shell.address) as client:
         assert shell.run("send", "--all", "x") == (0, "delivered 1 written 0 of 1\n", "")
+        assert shell.run("send", "--all", '{"price": 21.50}')[0] == 0
+        _, typed = itertools.islice(client.messages(), 2)
+        assert (typed.data, typed.payload) == (b'{"price": 21.50}', {"price": 21.5})
 
 
 def test_received_message_is_printed_with_its_sender(shell: Terminal) -> None:
