@@ -201,18 +201,34 @@ class _Records:
 
     def read(self, number: int, line: bytes) -> object:
         """Return the message of a line, or `_BROKEN`."""
-        if self._are_objects and _visible_part(line).startswith("{"):
-            try:
-                return read_typed_json(line.decode("utf-8-sig"))
-            except ValueError as error:  # also of a line that is cut within a character
-                self.broken += 1
-                cause = f"{error.msg}: column {error.colno}" if isinstance(error, json.JSONDecodeError) else error
-                click.echo(printable(f"line {number} is left out, because it is no valid record: {cause}"), err=True)
-                return _BROKEN
-        message = _json_or_text(_decode(line), read_typed_json)
-        if self._are_objects is None and (visible := _visible_part(line)):
-            self._are_objects = visible.startswith("{") and not isinstance(message, str)
-        return message
+        visible = _visible_part(line)
+        if self._are_objects is None and visible:
+            self._are_objects = _is_object(visible)
+        # A power cut can leave zero bytes before the next record.
+        if not self._are_objects or not visible.lstrip("\0").startswith("{"):
+            return _json_or_text(_decode(line), read_typed_json)
+        try:
+            return _read_record(line)
+        except ValueError as error:  # also of a line that is cut within a character
+            self.broken += 1
+            cause = f"{error.msg}: column {error.colno}" if isinstance(error, json.JSONDecodeError) else error
+            click.echo(printable(f"line {number} is left out, because it is no valid record: {cause}"), err=True)
+            return _BROKEN
+
+
+def _is_object(text: str) -> bool:
+    """Whether a text is a JSON object, even if one of its numbers, such as NaN, cannot be sent."""
+    try:
+        return isinstance(json.loads(text), dict)
+    except ValueError, RecursionError:
+        return False
+
+
+def _read_record(line: bytes) -> object:
+    record = read_typed_json(line.decode("utf-8-sig"))
+    if not isinstance(record, Encoded) and b"\\ud" in line.lower():
+        json.dumps(record, ensure_ascii=False).encode()  # This raises for half of a surrogate pair, which cannot be sent.
+    return record
 
 
 def _visible_part(line: bytes) -> str:

@@ -107,7 +107,19 @@ async def read(monkeypatch: pytest.MonkeyPatch, data: bytes, *, raw: bool = Fals
     return messages, ""
 
 
-@pytest.mark.parametrize("broken", [b'{"a": NaN}', b'{"a": 3},', b'{"a": "\xc3', b' \t{"a', b"\xef\xbb\xbf{", b'{"a": 1e999}'])
+@pytest.mark.parametrize(
+    "broken",
+    [
+        b'{"a": NaN}',
+        b'{"a": 3},',
+        b'{"a": "\xc3',
+        b' \t{"a',
+        b"\xef\xbb\xbf{",
+        b'{"a": 1e999}',
+        b'{"a": "\\uD83D"}',
+        b'\0\0{"a": 3}',
+    ],
+)
 @pytest.mark.parametrize(("start", "end"), [(b"", b"\n"), (b"\xef\xbb\xbf ", b"\r\n"), (b"", b"\r")])
 async def test_broken_record_is_named_and_left_out(monkeypatch, capsys, broken: bytes, start: bytes, end: bytes) -> None:
     messages, error = await read(monkeypatch, start + end.join([b'{"a": 1}', broken, b"[note", b'{"a": 2}', broken]))
@@ -131,3 +143,9 @@ async def test_other_input_keeps_all_its_lines(monkeypatch, capsys, first: bytes
 @given(st.from_regex(r"-?(0|[1-9][0-9]{0,16})\.[0-9]{1,18}", fullmatch=True))
 def test_decimal_has_its_own_spelling_exactly_if_a_float_prints_another(number):
     assert has_own_spelling(f"[{number}]".encode()) == (repr(float(number)) != number)
+
+
+@pytest.mark.parametrize("first", [b'{"a": NaN}', b'{"a": 123456789012345678901234}'])
+async def test_first_record_that_cannot_be_sent_still_begins_json_lines(monkeypatch, first: bytes) -> None:
+    messages, error = await read(monkeypatch, first + b'\n{"a": "\\ud83d\\ude00"}\n{')
+    assert (messages, error[:12]) == ([{"a": "\N{GRINNING FACE}"}], "2 of 3 lines")
