@@ -145,6 +145,8 @@ class RetainedFile:
             return self._file
         file = SqliteFile(self.path)
         try:
+            # Without this, SQLite reads no page of a file that is shorter than its header says.
+            file.connection.execute("PRAGMA writable_schema=ON")
             file.read_format(newest=FORMAT, refusal=Unavailable)
             file.use_log(limit_bytes=_LOG_BYTES)
             file.record_log()

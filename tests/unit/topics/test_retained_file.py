@@ -106,6 +106,14 @@ def test_new_file_states_its_format(path):
         assert connection.execute("PRAGMA user_version").fetchone() == (FORMAT,)
 
 
+def test_file_that_lacks_its_last_page_has_the_values_before_it(path):
+    write(path, MANY)
+    path.write_bytes(path.read_bytes()[:-PAGE_BYTES])
+    saved = read(path)
+    assert saved.damage
+    assert len(saved.records) > 800
+
+
 def test_file_of_a_newer_format_is_neither_read_nor_changed(path):
     write(path, MANY)
     with closing(sqlite3.connect(path)) as connection:
