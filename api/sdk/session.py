@@ -265,8 +265,11 @@ class Session:
         loop = self._running_loop()
         deadline = loop.time() + check_timeout(timeout_s)
         retained = self._outbox.retained
-        await self._request(lambda ticket: events.SendRequest(wire.Ping(), ticket, deadline))
-        self._settled_retained = retained
+        try:
+            await self._request(lambda ticket: events.SendRequest(wire.Ping(), ticket, deadline))
+            self._settled_retained = retained
+        finally:
+            self._end_if_drained()
 
     async def close(self) -> None:
         """End the session for good: write published messages and results, fail open calls with ConnectionLost, cancel handlers.
@@ -331,12 +334,20 @@ class Session:
                 await asyncio.wait_for(self._writer.wait_for_room(), CLOSE_S)
 
     async def _confirm_retained(self, timeout_s: float) -> None:
+        """Wait until the retained values are settled. If the connection ends first, `_note_unsettled_retained` judges that."""
         try:
-            await self._ping(timeout_s)
-        except ConnectionLost:
-            # Another task may have closed the client, after a ping of its own.
-            if self._outbox.retained != self._settled_retained:
+            with contextlib.suppress(ConnectionLost):
+                await self._ping(timeout_s)
+        except DeadlineExceeded:
+            if self._has_recent_retained():
                 raise
+
+    def _has_recent_retained(self) -> bool:
+        """Whether retained values may be under way. A gateway that has lived on after the last one has settled it."""
+        if self._loop is None or self._core.welcome is None or self._outbox.retained == self._settled_retained:
+            return False
+        silent_s = self._loop.time() - self._core.heard_at
+        return time.monotonic() - self._outbox.retained_at < silent_s + FLUSH_S
 
     def _has_recent_burst(self) -> bool:
         """Whether the gateway may still be reading a burst of publications."""
@@ -480,12 +491,9 @@ class Session:
 
     def _note_unsettled_retained(self) -> None:
         """Keep an error for `flush` and `close` if the session that ends may take retained values with it."""
-        if self._loop is None or self._core.welcome is None or self._outbox.retained == self._settled_retained:
+        if not self._has_recent_retained():
             return
-        # A gateway that has lived on after the last value has settled it. So does one that asks its clients to leave.
-        silent_s = self._loop.time() - self._core.heard_at
-        if time.monotonic() - self._outbox.retained_at > silent_s + FLUSH_S:
-            return
+        # The writer is closed if the gateway has asked its clients to leave. It then settles their values before it stops.
         is_closed = self._core.phase is Phase.CLOSED
         has_broken = self._writer.is_open and not is_closed
         if has_broken or (is_closed and self._outbox.waiting_messages):
@@ -540,7 +548,10 @@ class Session:
         if self._core.is_asked_to_stay and self._provider.functions and len(self._dialer.addresses) == 1:
             return
         has_open_calls = self._caller.sent or self._provider.running or self._answers
-        if not has_open_calls:
+        # The answer to a ping follows the refusals of retained values, which the next gateway would not know.
+        has_open_ping = self._core.requests > self._core.open_requests
+        awaits_retained = has_open_ping and self._outbox.retained != self._settled_retained
+        if not has_open_calls and not awaits_retained:
             self._step(events.Drained())
 
     # --- requests and calls

@@ -239,6 +239,15 @@ class Client extends Unproxied {
   /** @type {api.Client["flush"]} */
   async flush(options) {
     const { timeoutMs = ASK_MS, signal } = checkOptions(options, WAIT_OPTIONS);
+    await this.#ping(timeoutMs, signal);
+    this.#throwNotRetained();
+  }
+
+  /**
+   * @param {number} timeoutMs
+   * @param {AbortSignal} [signal]
+   */
+  async #ping(timeoutMs, signal) {
     const { retainedCount } = this.#session;
     /** @param {number} number */
     const write = (number) => this.#session.ping(() => this.#requests.answer(number, () => undefined));
@@ -246,7 +255,6 @@ class Client extends Unproxied {
     if (this.#session.hasWrittenAll) await this.#requests.sendNow({ write }, { timeoutMs, signal });
     else await this.#requests.send({ write }, { timeoutMs, signal });
     this.#session.settledRetained = Math.max(this.#session.settledRetained, retainedCount);
-    this.#throwNotRetained();
   }
 
   #throwNotRetained() {
@@ -277,10 +285,9 @@ class Client extends Unproxied {
     // They need the connection to hand their messages back. This also marks the client as closing while it waits.
     if (this.#consumers.running.size || session.hasUnsettledRetained) await this.#consumers.close();
     try {
-      if (session.isOpen && session.hasUnsettledRetained) await this.flush();
+      if (session.isOpen && session.hasUnsettledRetained) await this.#ping(ASK_MS);
     } catch (error) {
-      // Another call may have closed the client, after a flush of its own.
-      if (session.hasUnsettledRetained || !(error instanceof ConnectionLost)) throw error;
+      if (!(error instanceof ConnectionLost)) throw error; // the session has noted whether values may be lost with it
     } finally {
       await session.close();
     }

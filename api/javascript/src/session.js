@@ -594,12 +594,13 @@ export class Session {
     this.#failures += 1;
     this.#reconnectAfterMs = 0;
     this.#lastFailure = error;
+    // A gateway that has asked its clients to leave settles their values before it stops.
+    if (this.isOpen && this.#connection?.backlogMessages) this.#noteUnsettledRetained();
     const connection = this.#detach("waiting", new ConnectionLost(`the connection to the node broke: ${error.message}`));
     connection?.abort();
     if (this.isClosed) return; // by a handler whose signal has aborted
     this.#timer = setTimeout(() => this.#dial(), retryInMs);
     const dropped = connection?.backlogMessages ?? 0;
-    if (dropped) this.#noteUnsettledRetained();
     if (dropped && !this.#options.onState) {
       this.report(new ConnectionLost(`the connection broke, and the gateway may lack ${dropped} publications`, { dropped }));
     }

@@ -7,8 +7,9 @@ import pytest
 
 import majula
 from majula.api.sdk import outbox
-from majula.errors import ConnectionLost
-from majula.wire.headers import Hello, Publish, Reconnect
+from majula.errors import ConnectionLost, LimitReached
+from majula.wire.frames import encode_run
+from majula.wire.headers import Error, Hello, Ping, Pong, Publish, Reconnect
 from tests.unit.sdk.gateway import FakeGateway
 from tests.waiting import until
 
@@ -66,3 +67,31 @@ async def test_close_raises_if_a_value_has_never_left_the_client(gateway):
     await client.publish("door", "shut", retain=True)
     with pytest.raises(ConnectionLost, match="may not be retained"):
         await client.close()
+
+
+async def closing_at_a_gateway_that_stops(gateway):
+    """Return the task of a `close` whose ping is open, after its client has been asked to leave."""
+    client = await publisher(gateway)
+    heard = await client.subscribe("news")
+    gateway.answers[Ping] = lambda session, ping: []
+    closing = asyncio.create_task(client.close())
+    await gateway.until(lambda: gateway.of(Ping))
+    gateway.sessions[0].send(Reconnect())
+    gateway.sessions[0].send(Publish("news"), encode_run([b"after it"]))
+    await heard.receive()
+    return closing
+
+
+async def test_close_raises_nothing_if_the_node_stops_in_order_before_it_has_answered(gateway):
+    closing = await closing_at_a_gateway_that_stops(gateway)
+    gateway.cut()
+    assert await closing is None
+
+
+async def test_close_stays_for_the_refusals_of_a_gateway_that_stops(gateway):
+    closing = await closing_at_a_gateway_that_stops(gateway)
+    assert gateway.sessions
+    gateway.sessions[0].send(Error(0, "limit_reached", "full", {"not_retained": "door"}, "PUBLISH"))
+    gateway.sessions[0].send(Pong(gateway.of(Ping)[0].number))
+    with pytest.raises(LimitReached):
+        await closing
