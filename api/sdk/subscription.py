@@ -45,6 +45,8 @@ _log = logging.getLogger("majula.sdk")
 
 MAX_QUEUED = 65_536
 """The default limit for the number of messages in the queue of a subscription."""
+MAX_QUEUED_RETAINED = MAX_QUEUED + 262_144
+"""That default with `retained`. A gateway sends all stored values at once, faster than a loop of the program takes them."""
 MAX_QUEUED_BYTES = 64 << 20
 """A queue with more bytes of payload takes no further message, whatever `max_queued` allows."""
 DRAIN_S = 30.0

@@ -15,7 +15,7 @@ from majula.api.sdk.middleware import Passed, Step
 from majula.api.sdk.outbox import FLUSHED, QUEUED, REFUSED, Added
 from majula.api.sdk.payloads import PayloadType
 from majula.api.sdk.session import Session
-from majula.api.sdk.subscription import MAX_QUEUED, Callback, ErrorCallback, RunCallback, Subscription
+from majula.api.sdk.subscription import MAX_QUEUED, MAX_QUEUED_RETAINED, Callback, ErrorCallback, RunCallback, Subscription
 from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, Overloaded
 from majula.topics.names import check_topic
 from majula.wire import headers as wire
@@ -113,7 +113,8 @@ class Topics(Session):
             sync: Return only when it is active at every gateway of every reachable node.
             pattern: Whether `topic` is a pattern. By default, it is one if it contains `*` or `>`. With False, these characters
                 are literal.
-            max_queued: The limit for messages that wait for an iterator or async callback.
+            max_queued: The limit for messages that wait for an iterator or async callback. With `retained`, the default has space
+                for 262,144 stored values beside that.
             type: Convert payloads to this type. A message that does not fit goes to `on_error` instead. By default, nothing is
                 converted.
             on_error: A plain function that is called with the `Message` and the error when a payload does not fit `type` or the
@@ -128,6 +129,8 @@ class Topics(Session):
         check_topic(topic)
         if max_queued < 1:
             raise InvalidRequest("max_queued must be at least 1")
+        if retained and max_queued == MAX_QUEUED:
+            max_queued = MAX_QUEUED_RETAINED
         deadline = loop.time() + check_timeout(timeout_s)
         is_wild = is_pattern(topic) if pattern is None else pattern
         if pattern is None and not is_wild:

@@ -79,7 +79,8 @@ class Topics(Session):
             sync: Return only when it is active at every gateway of every reachable node.
             pattern: Whether `topic` is a pattern. By default, it is one if it contains `*` or `>`. With False, these characters
                 are literal.
-            max_queued: The limit for messages that wait for an iterator or async callback.
+            max_queued: The limit for messages that wait for an iterator or async callback. With `retained`, the default has space
+                for 262,144 stored values beside that.
             type: Convert payloads to this type. A message that does not fit goes to `on_error` instead. By default, nothing is
                 converted.
             on_error: A plain function that is called with the `Message` and the error when a payload does not fit `type` or the

@@ -20,6 +20,7 @@ const OUTDATED = 4;
 export const TOPIC_BYTES = 256;
 const ACK_MS = 30_000;
 const MAX_QUEUED = 65_536;
+const MAX_QUEUED_RETAINED = MAX_QUEUED + 262_144; // a gateway sends all stored values at once
 const MAX_QUEUED_BYTES = 64 << 20;
 const MAX_ROUTES = 4096;
 
@@ -132,8 +133,8 @@ export class Topics {
    * @returns {Promise<api.Subscription>}
    */
   async subscribe(topic, callback, options, mayServeHandler) {
-    const { queue = "", retained = false, sync = false, pattern, maxQueued = MAX_QUEUED, timeoutMs, signal } =
-      checkOptions(options, SUBSCRIBE_OPTIONS);
+    const { queue = "", retained = false, sync = false, pattern, timeoutMs, signal } = checkOptions(options, SUBSCRIBE_OPTIONS);
+    const maxQueued = options?.maxQueued ?? (retained ? MAX_QUEUED_RETAINED : MAX_QUEUED);
     checkName(topic, "a topic", TOPIC_BYTES);
     if (callback !== undefined) checkValue(callback, "the callback", IS.function);
     // A misplaced wildcard counts too, so that the gateway refuses it. As a literal topic it would wait for ever.

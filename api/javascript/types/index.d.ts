@@ -264,7 +264,7 @@ export interface SubscribeOptions extends WaitOptions {
   sync?: boolean | undefined;
   /** Whether `*` and `>` are wildcards. Default: they are. */
   pattern?: boolean | undefined;
-  /** Limit for the messages that wait for a loop or an async callback. Default: 65,536. */
+  /** Limit for the messages that wait for a loop or an async callback. Default: 65,536, and 262,144 more with `retained`. */
   maxQueued?: number | undefined;
   /** Ends the subscription, at any time. */
   signal?: AbortSignal | undefined;

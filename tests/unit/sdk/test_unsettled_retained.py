@@ -1,4 +1,4 @@
-"""`flush` and `close` after a connection has ended with retained values under way."""
+"""Retained values that are under way: when a connection ends, and in a large replay."""
 
 import asyncio
 from types import SimpleNamespace
@@ -9,9 +9,9 @@ import majula
 from majula.api.sdk import outbox
 from majula.errors import ConnectionLost, LimitReached
 from majula.wire.frames import encode_run
-from majula.wire.headers import Error, Hello, Ping, Pong, Publish, Reconnect
+from majula.wire.headers import RETAINED, Error, Hello, Ping, Pong, Publish, Reconnect
 from tests.unit.sdk.gateway import FakeGateway
-from tests.waiting import until
+from tests.waiting import TIMEOUT_S, until
 
 
 @pytest.fixture
@@ -95,3 +95,13 @@ async def test_close_stays_for_the_refusals_of_a_gateway_that_stops(gateway):
     gateway.sessions[0].send(Pong(gateway.of(Ping)[0].number))
     with pytest.raises(LimitReached):
         await closing
+
+
+@pytest.mark.slow
+async def test_replay_of_more_values_than_a_usual_queue_holds_loses_none(gateway):
+    async with majula.connect(gateway.address) as client:
+        subscription = await client.subscribe("*", retained=True)
+        for number in range(70_000):
+            gateway.sessions[0].send(Publish(str(number), flags=RETAINED), encode_run([b"1"]))
+        await client.flush(timeout_s=TIMEOUT_S)
+        assert (subscription.received, subscription.dropped) == (70_000, 0)
