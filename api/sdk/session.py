@@ -41,7 +41,7 @@ from majula.api.sdk.subscription import Subscription
 from majula.api.sdk.transport import CONNECT_S, TRYING_S, Connection, load
 from majula.api.sdk.trust import Secret, Trust
 from majula.api.sdk.writer import Writer
-from majula.errors import ConnectionLost, InvalidRequest, MajulaError, ProtocolError
+from majula.errors import ConnectionLost, DeadlineExceeded, InvalidRequest, MajulaError, ProtocolError
 from majula.raft.operations import WRITES
 from majula.system import clock
 from majula.wire import headers as wire
