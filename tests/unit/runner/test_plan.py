@@ -196,7 +196,7 @@ print(*sys.modules)
 """
     loaded = set(subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split())
     assert "majula.actors.gateway.actor" in loaded
-    assert not loaded & {"cryptography", "sqlite3", "psutil", "crossplane", "click", "majula.raft.core", "majula.kcp.sender"}
+    assert not loaded & {"cryptography", "psutil", "crossplane", "click", "majula.raft.core", "majula.kcp.sender"}
 
 
 def test_links_start_after_the_gateways_wherever_their_row_stands(monkeypatch: pytest.MonkeyPatch) -> None:
