@@ -1,13 +1,14 @@
 """Retained values that are under way: when a connection ends, and in a large replay."""
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 import majula
 from majula.api.sdk import outbox
-from majula.errors import ConnectionLost, LimitReached
+from majula.errors import ConnectionLost, DeadlineExceeded, LimitReached
 from majula.wire.frames import encode_run
 from majula.wire.headers import RETAINED, Error, Hello, Ping, Pong, Publish, Reconnect
 from tests.unit.sdk.gateway import FakeGateway
@@ -105,3 +106,16 @@ async def test_replay_of_more_values_than_a_usual_queue_holds_loses_none(gateway
             gateway.sessions[0].send(Publish(str(number), flags=RETAINED), encode_run([b"1"]))
         await client.flush(timeout_s=TIMEOUT_S)
         assert (subscription.received, subscription.dropped) == (70_000, 0)
+
+
+@pytest.mark.parametrize(("age_s", "outcome"), [(0, pytest.raises(DeadlineExceeded)), (3_600, nullcontext())])
+async def test_silent_gateway_is_an_error_of_close_only_for_a_recent_value(gateway, monkeypatch, age_s, outcome):
+    published_at = outbox.time.monotonic() - age_s
+    monkeypatch.setattr(outbox, "time", SimpleNamespace(monotonic=lambda: published_at))
+    client = await publisher(gateway)
+    gateway.mute = True
+    ping = client._ping
+    monkeypatch.setattr(client, "_ping", lambda timeout_s: ping(0.01))
+    with outcome:
+        await client.close()
+    assert client.state.name == "closed"
