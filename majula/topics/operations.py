@@ -181,6 +181,7 @@ SAVE = Operation(
     answer=None,
     idempotent=True,
     errors=(Unavailable,),
+    path="",
     role=roles.TOPIC_MANAGER,
 )
 

@@ -3,7 +3,6 @@
 /** @type {Record<string, string[]>} The fields of each request. `a.b` is a field of the object `a`, or of each in that array. */
 export const REQUEST_FIELDS = {
   "topics.list": ["pattern", "offset", "limit"],
-  "topics.save": [],
   "rpc.services": ["provider", "node", "function", "offset", "limit"],
   "messages.broadcast": ["message", "node", "ttl_s", "wait_s", "headers"],
   "clients.list": ["client", "node", "offset", "limit", "after"],

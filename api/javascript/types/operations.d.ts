@@ -22,14 +22,6 @@ interface Operations {
     readonly answer: TopicsAnswer;
   };
   /**
-   * Write the retained values to disk now, instead of within 5 s. `majula backup` does this first. Needs the scope
-   * `admin:topics`.
-   */
-  readonly "topics.save": {
-    readonly request: Record<string, never>;
-    readonly answer: undefined;
-  };
-  /**
    * List the functions that can be called, with their providers, parameters and results. Needs the scope
    * `observe:<provider>`.
    */
