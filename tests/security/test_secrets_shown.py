@@ -20,6 +20,7 @@ import majula
 from majula.auth import make_token
 from majula.errors import ConfigError, MajulaError, Unauthorized
 from majula.gateway.operations import RENEW, SessionRenewRequest
+from majula.topics.retained_file import FILE as RETAINED_FILE
 from tests.cluster.rigs.node_clients import GUARD_S, Clients, Load, running_node
 from tests.cluster.rigs.node_rig import descendants, free_ports, read_files
 
@@ -241,5 +242,9 @@ async def test_a62_no_secret_is_in_anything_that_a_node_shows_or_writes(clients:
     recordings = [path for path in files if "flight" in path.parts and not path.name.startswith(".")]
     assert recordings and all(path.stat().st_mode & 0o077 == 0 for path in recordings)
     assert len(pids) > 8 and len(files) > 3 and len(planted.secrets) > 8
-    assert {(what, where) for what, secret in planted.secrets.items() for where, text in shown.items() if secret in text} == set()
+    # The payload is a retained value, which the node must keep.
+    retained = [path for path in files if path.name.startswith(RETAINED_FILE)]
+    assert retained and all(path.stat().st_mode & 0o077 == 0 for path in retained)
+    found = {(what, where) for what, secret in planted.secrets.items() for where, text in shown.items() if secret in text}
+    assert found - {("payload", str(path)) for path in retained} == set()
     assert len(shown["log"]) > 2_000
