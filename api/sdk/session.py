@@ -252,7 +252,7 @@ class Session:
         """Return when the gateway has read everything that this client has sent so far, and its retained values are stored.
 
         Raises:
-            ConnectionLost: the connection broke, or there is none; or an earlier one broke with retained values under way.
+            ConnectionLost: the connection is broken or missing, or an earlier one broke with retained values under way.
             DeadlineExceeded: it did not answer in time.
             LimitReached, TooLarge, Overloaded, Unavailable, PermissionDenied: a message with `retain` since the last flush is not
                 retained. The error is that of the first such message.

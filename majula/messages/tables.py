@@ -96,7 +96,7 @@ class NewValue(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Retain(Message, frozen=True, array_like=True, tag="topics.Retain"):
-    """Keep these values, in this order. The answer is Retained. If there is none, the gateway sends the message again, with the
+    """Keep these values, in this order. The answer is Retained. Without an answer, the gateway sends the message again, with the
     same number, to the next topic manager. The gateway chooses ascending numbers."""
 
     number: int

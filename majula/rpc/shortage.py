@@ -66,7 +66,7 @@ class Shortage:
             self._shorten_pause(_QUEUE_PAUSE_S, now)
 
     def follows_outage(self, caller: str, now: float) -> bool:
-        """Return whether there has lately been an outage. One caller's bad arguments are none for the others."""
+        """Return whether there has lately been an outage. One caller's bad arguments do not count as an outage."""
         return now < self._outage_ends_at and self._only_caller in (None, caller)
 
     def try_join_round(self, now: float) -> bool:
