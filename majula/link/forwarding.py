@@ -216,12 +216,7 @@ class Forwarder:
         if has_changed:
             self.forget_routes()
         if any(origin in self.hops or (has_changed and origin == self.node_id) for _, origin, _, _, _ in self._held):
-            held = self._held
-            self._held = deque()
-            self._held_bytes = 0
-            self._held_before = 0
-            for source, _, frame, span, _ in held:
-                self.forward(source, frame, (span,))
+            self._forward_held()
 
     def on_second(self) -> None:
         """Call it once a second. Drops the frames that were held for a whole one, and the former paths of that age."""
@@ -401,6 +396,18 @@ class Forwarder:
         self._held_bytes += end - start
         while len(self._held) > _HELD or self._held_bytes > _HELD_BYTES:
             self._drop_held()
+
+    def _forward_held(self) -> None:
+        """Try the held frames again. Those without a path keep their age, or frequent changes would keep them for good."""
+        held = self._held
+        older = self._held_before
+        self._held = deque()
+        self._held_bytes = 0
+        self._held_before = 0
+        for index, (source, _, frame, span, _) in enumerate(held):
+            self.forward(source, frame, (span,))
+            if index < older:
+                self._held_before = len(self._held)
 
     def _drop_held(self) -> None:
         source, origin, frame, _, reason = self._held.popleft()

@@ -233,6 +233,22 @@ def test_a_call_for_which_no_path_comes_is_dropped_and_counted() -> None:
     assert node.dropped == {"no_way": 2}
 
 
+def test_other_paths_that_come_and_go_do_not_keep_a_held_call_beyond_its_time() -> None:
+    node = Node("b", "a")
+    node.route("a", "a")
+    node.take("a", frame("a", "old", flags=INTERACTIVE | SEALED))
+    node.take("a", frame("a", "found", flags=INTERACTIVE | SEALED))
+    node.forwarder.on_second()
+    node.take(node.gateway, frame("b", "young", flags=CALL))
+    node.route("found", "found", link="link:two")
+
+    node.forwarder.on_second()
+    assert node.dropped == {"no_way": 1}
+    node.route("other", "a")
+    node.forwarder.on_second()
+    assert node.dropped == {"no_way": 2}
+
+
 def test_what_another_link_has_the_peer_of_is_handed_to_it() -> None:
     node = Node("b", "a")
     node.route("c", "c", link="link:two")
