@@ -10,13 +10,14 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from majula.config import load_node_config
 from majula.errors import InvalidRequest
 from majula.testing import Node, SyncNode, free_ports
 from majula.testing.processes import descendants, is_alive
-from tests.waiting import POLL_S
+from tests.waiting import POLL_S, until
 
 REPOSITORY = Path(__file__).parents[3]
 
@@ -42,6 +43,21 @@ async def test_a_node_serves_clients_and_leaves_its_log_with_a_failure_and_no_pr
     assert "node.ready" in note
     assert processes and [pid for pid in processes if is_alive(pid)] == []
     assert list(temporary.iterdir()) == []
+
+
+_THREAD_THAT_STAYS = """
+import ctypes, sys, threading
+threading.Thread(target=lambda: (sys.stdin.read(), ctypes.CDLL(None)._exit(0))).start()
+ctypes.CDLL(None).pthread_exit(None)
+"""
+
+
+async def test_a_process_is_alive_until_its_last_thread_has_ended() -> None:
+    with subprocess.Popen([sys.executable, "-c", _THREAD_THAT_STAYS], stdin=subprocess.PIPE) as process:
+        await until(lambda: psutil.Process(process.pid).status() == psutil.STATUS_ZOMBIE)
+        assert is_alive(process.pid)
+        process.stdin.close()
+        await until(lambda: not is_alive(process.pid))
 
 
 def test_a_name_that_looks_like_a_number_is_a_name(tmp_path: Path) -> None:
