@@ -98,6 +98,16 @@ def pytest_unconfigure() -> None:
     shutil.rmtree(_ROOT, ignore_errors=True)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item):
+    """Add the logs of a stage's nodes to the report of a failed test. A fixture never sees the test's exception."""
+    report = yield
+    if report.failed and report.when == "call":
+        stage = getattr(item, "funcargs", {}).get("stage")
+        report.sections += [(f"log of {one.node_id}", one.log_text()) for one in getattr(stage, "nodes", ())]
+    return report
+
+
 @pytest.fixture(autouse=True)
 def own_surroundings(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Each test finds no other nodes than its own, whatever else this user runs."""

@@ -76,6 +76,7 @@ class Stage(AsyncExitStack):
     """Ends all that a scene has started.
 
     Attributes:
+        nodes: all that were made. The report of a failed test has their logs, if the stage is its fixture `stage`.
         watched: the node that gets the findings; the first one that was made.
         observer: a client of another node, whose `nodes` must name all problems; None: there is none.
         headers: those of each request to the watched node, such as a token.
@@ -84,6 +85,7 @@ class Stage(AsyncExitStack):
     def __init__(self, folder: Path) -> None:
         super().__init__()
         self.folder = folder
+        self.nodes: list[Node] = []
         self.watched: Node | None = None
         self.observer = None
         self.headers = {}
@@ -95,6 +97,7 @@ class Stage(AsyncExitStack):
         extra = "\n".join(f"{key}: {json.dumps(value, default=str)}" for key, value in settings.items())
         options = {"environment": environment, "prefix": prefix, "module": "tests.cluster.rigs.findings_node"}
         node = Node((parent or self.folder) / name, node_id=name, extra=extra, entry=entry, **options)
+        self.nodes.append(node)
         self.watched = self.watched or node
         return node
 
