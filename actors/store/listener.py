@@ -128,10 +128,14 @@ class Listener:
         async with client.election(group, candidate=client.node_id) as duty:
             await self._subscribe(queue=group)
             self._announce()
-            await duty.lost()
+            reason = await duty.lost()
         # The duty ends when the gateways begin to drain, but they still confirm publications.
         if self.is_stopping:
             await asyncio.Event().wait()
+        # No other node can take over, so the subscriptions stay for the next term.
+        if not self._is_shared():
+            return
+        self.report_gap(f"its duty to capture has ended: {reason}")
         while self._subscriptions:
             _, subscription = self._subscriptions.popitem()
             await subscription.unsubscribe()

@@ -9,11 +9,21 @@ import aiohttp
 import pytest
 
 import majula
+from majula.election.operations import GIVE_UP, ElectionEndRequest
 from majula.testing import Node
+from tests.cluster.rigs.pair import linked
 from tests.nats_servers import NatsServers
 from tests.waiting import TIMEOUT_S, until
 
 LOG = {"name": "readings", "kind": "log", "attempts": 0, "capture": ["sensors.>"]}
+STREAM = LOG | {"engine": "nats", "replicas": 1, "max_bytes": 1 << 26}
+
+
+@pytest.fixture
+def nats(tmp_path):
+    """The line of a configuration for a running server with JetStream."""
+    with NatsServers(tmp_path, jetstream=True) as servers:
+        yield f"nats: {{servers: {servers.urls}, site: test}}"
 
 
 class Sensors:
@@ -57,6 +67,17 @@ async def restart(node: Node) -> None:
     assert await node.ended() == 0
     await node.start()
     await node.wait_ready()
+
+
+async def until_captured(node: Node, pattern: str) -> None:
+    client = await node.connect()
+    await until(client.topics, lambda answer: pattern in [line.topic for line in answer.topics])
+
+
+async def end_duty(node: Node) -> None:
+    """End the duty of the node's store, which is the only candidate and so is elected again."""
+    client = await node.connect()
+    await client.ask(GIVE_UP, ElectionEndRequest("@store.readings", node.node_id))
 
 
 async def stored_numbers(node: Node) -> list[int]:
@@ -104,12 +125,19 @@ async def test_log_has_each_confirmed_publication_once_through_changes_and_resta
         assert line.topic == "sensors.*"
 
 
-async def test_stream_of_a_lone_node_has_each_confirmed_publication_once_through_a_change_and_restarts(tmp_path):
-    stream = LOG | {"engine": "nats", "replicas": 1, "max_bytes": 1 << 26}
-    with NatsServers(tmp_path, jetstream=True) as servers:
-        extra = f"processes: compact\nnats: {{servers: {servers.urls}, site: test}}\nstores: {json.dumps([stream])}"
-        async with Node(extra=extra) as node:
-            await check_changes_and_restart(node, [{"readings": {"max_age_s": "30d"}}], gateways=1)
+async def test_stream_of_a_lone_node_has_each_confirmed_publication_once_through_a_change_and_restarts(nats):
+    async with Node(extra=f"processes: compact\n{nats}\nstores: {json.dumps([STREAM])}") as node:
+        await check_changes_and_restart(node, [{"readings": {"max_age_s": "30d"}}], gateways=1)
+
+
+async def test_stream_of_a_lone_node_captures_between_two_duties(nats):
+    async with Node(extra=f"processes: compact\n{nats}\nstores: {json.dumps([STREAM])}") as node:
+        async with Sensors(node, 1) as sensors:
+            await sensors.publish_more()
+            await end_duty(node)
+            await node.until(lambda: any(line["reason"] == "it has left" for line in node.said("election.lost")))
+            await sensors.publish_more()
+        assert sorted(sensors.confirmed - set(await stored_numbers(node))) == []
 
 
 async def test_confirmed_burst_that_exceeds_all_queues_waits_for_the_store():
@@ -140,3 +168,32 @@ async def test_event_tells_of_the_gap_after_a_kill_of_the_store_a_gateway_or_the
         lines = len(node.events)
         await node.start()
         await node.until_said("store.capture_gap", after=lines)
+
+
+@pytest.mark.parametrize(
+    ("store", "change"),
+    [(STREAM | {"engine": "sqlite"}, {"engine": "nats"}), (STREAM, {"engine": "sqlite"}), (STREAM, {"capture": ["*.roof"]})],
+    ids=["to a stream", "to SQLite", "pattern of a stream"],
+)
+async def test_event_tells_of_the_gap_at_a_change_that_restarts_the_store(nats, store, change):
+    async with Node(extra=f"processes: compact\n{nats}\nstores: {json.dumps([store])}") as node:
+        owner = await node.connect()
+        await owner.store("readings").peek(timeout_s=TIMEOUT_S)  # The messages of a stream can be counted from now on.
+        lines = len(node.events)
+        await owner.change_config({"stores": {"readings": change}}, timeout_s=TIMEOUT_S)
+        await node.until_said("store.capture_gap", "store:readings", after=lines)
+        await until_captured(node, *(store | change)["capture"])
+        assert await stored_numbers(node) == [-1]
+
+
+async def test_event_tells_of_the_gap_when_a_linked_node_with_a_stream_restarts_or_loses_its_duty(nats):
+    node = Node(extra=f"processes: compact\n{nats}\nstores: {json.dumps([STREAM])}")
+    async with linked(node, Node(node_id="n2", extra="processes: single")):
+        lines = len(node.events)
+        await restart(node)
+        await node.until_said("store.capture_gap", "store:readings", after=lines)
+
+        await until_captured(node, "sensors.>")
+        lines = len(node.events)
+        await end_duty(node)
+        assert "duty" in (await node.until_said("store.capture_gap", "store:readings", after=lines))["reason"]
