@@ -74,7 +74,9 @@ class Outbox:
         self.retained = 0
         """A count that grows with each message that has `retain`."""
         self.retained_at = 0.0
-        """When the last such message was published."""
+        """When the last such message was published, or has left this buffer."""
+        self.has_retained = False
+        """Whether such a message waits."""
         self._taken = 0  # of the published messages
 
     def attach(self, *, schedule_flush: Callable[[], None], flush: Callable[[], None]) -> None:
@@ -113,6 +115,7 @@ class Outbox:
             if retain:
                 self.retained_at = time.monotonic()
                 self.retained += 1
+                self.has_retained = True
         room = self._room_bytes - 4 - len(data)
         if room < 0:
             return self._begin_batch(topic, key, data)
@@ -225,6 +228,9 @@ class Outbox:
             self._close_batch()
         self._is_scheduled = False
         self._taken = self.published
+        if self.has_retained:
+            self.has_retained = False
+            self.retained_at = time.monotonic()
         pieces = self._pieces
         if not pieces:
             return b""

@@ -335,17 +335,21 @@ class Session:
 
     async def _confirm_retained(self, timeout_s: float) -> None:
         """Wait until the retained values are settled. If the connection ends first, `_note_unsettled_retained` judges that."""
+        # Asked after the timeout, no value would be recent beside a gateway that sends other frames.
+        has_recent_retained = self._has_recent_retained()
         try:
             with contextlib.suppress(ConnectionLost):
                 await self._ping(timeout_s)
         except DeadlineExceeded:
-            if self._has_recent_retained():
+            if has_recent_retained:
                 raise
 
     def _has_recent_retained(self) -> bool:
         """Whether retained values may be under way. A gateway that has lived on after the last one has settled it."""
         if self._loop is None or self._core.welcome is None or self._outbox.retained == self._settled_retained:
             return False
+        if self._outbox.has_retained:
+            return True
         silent_s = self._loop.time() - self._core.heard_at
         return time.monotonic() - self._outbox.retained_at < silent_s + FLUSH_S
 

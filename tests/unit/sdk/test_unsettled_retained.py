@@ -70,6 +70,19 @@ async def test_close_raises_if_a_value_has_never_left_the_client(gateway):
         await client.close()
 
 
+async def test_value_that_has_waited_long_for_a_connection_is_new_when_it_is_written(gateway, monkeypatch):
+    client = await majula.connect(gateway.address)
+    an_hour_ago = outbox.time.monotonic() - 3_600
+    with monkeypatch.context() as patch:
+        patch.setattr(outbox, "time", SimpleNamespace(monotonic=lambda: an_hour_ago))
+        client.publish_nowait("door", "open", retain=True)
+    await gateway.until(lambda: gateway.of(Publish))
+    gateway.cut()
+    await until_reconnected(gateway, client)
+    with pytest.raises(ConnectionLost, match="may not be retained"):
+        await client.close()
+
+
 async def closing_at_a_gateway_that_stops(gateway):
     """Return the task of a `close` whose ping is open, after its client has been asked to leave."""
     client = await publisher(gateway)
@@ -119,3 +132,15 @@ async def test_silent_gateway_is_an_error_of_close_only_for_a_recent_value(gatew
     with outcome:
         await client.close()
     assert client.state.name == "closed"
+
+
+async def test_value_does_not_grow_old_while_close_waits_for_it(gateway, monkeypatch):
+    client = await publisher(gateway)
+
+    async def time_out_beside_other_traffic(timeout_s):
+        client._outbox.retained_at -= timeout_s + 1
+        raise DeadlineExceeded("no answer")
+
+    monkeypatch.setattr(client, "_ping", time_out_beside_other_traffic)
+    with pytest.raises(DeadlineExceeded):
+        await client.close()
