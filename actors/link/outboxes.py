@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from majula.actorsystem.actor import MajulaActor
+from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.link.dropped_marks import DroppedMarks
 from majula.link.forwarding import Forwarder
 from majula.messages import link
@@ -50,6 +51,11 @@ class RoleOutboxes:
         for role in list(self._dropped_marks):
             if self._roles().get(role) == target:
                 self._try_send_marks(role, target)
+
+    def is_behind(self, role: Role) -> bool:
+        """Return whether a role's outbox is at least half full. One that is full does not count, as its role may hang."""
+        address = self._roles().get(role)
+        return address is not None and DATA_HIGH_BYTES // 2 <= self._actor.outbox_bytes(address) < DATA_HIGH_BYTES
 
     def send_message(self, recipient: Role, message: Message) -> None:
         """Send a message to a role. A recipient that ends in a colon stands for all roles with this prefix."""

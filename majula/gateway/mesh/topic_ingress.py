@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from majula.auth.remote_policy import Rights
 from majula.errors import MajulaError, ProtocolError
+from majula.gateway.mesh.kept import MAX_KEPT_BYTES
 from majula.gateway.mesh.pacing import Pacer
 from majula.gateway.mesh.peers import RemoteGateway
 from majula.gateway.mesh.reordering import COPY_TIMEOUT_S, MOVED_TIMEOUT_S, Reordering, read_predecessor
@@ -29,8 +30,9 @@ from majula.wire.mesh import AFTER_TYPE, COPY, MARK_TYPE, Forward, Moved, decode
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
-# The limit for the publications of all senders that wait for older ones, or in the pacer.
-_MAX_REORDERED_BYTES = 16 << 20
+# The limit for the publications of all senders that wait for older ones, or in the pacer. All that a sender keeps must fit,
+# because the excess is not paced, and would overflow the queues of subscribers.
+_MAX_REORDERED_BYTES = MAX_KEPT_BYTES
 # After a wait in vain, that sender's gaps cause no further wait until it has had no gap for this time.
 _LOSSY_S = 5.0
 # A stalled link holds a FORWARD for up to 40 s. If a low number comes later than that, and no MOVED explains it, another node has

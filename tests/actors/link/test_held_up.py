@@ -6,7 +6,9 @@ import signal
 from pathlib import Path
 
 import psutil
+import pytest
 
+from majula.actors.link import actor
 from majula.actors.link.sockets import split
 from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.messages import link
@@ -40,6 +42,22 @@ async def test_last_mark_reaches_a_gateway_whose_outbox_was_full(tmp_path: Path)
         arrived = await nodes.b.until_frames(GATEWAY, 1)
         await nodes.b.until(lambda: arrived[-1][1] == mark)
         assert len(arrived) < count
+
+
+@pytest.mark.parametrize("tls", ["on", "off"])
+async def test_link_reads_no_more_than_a_gateway_that_is_behind_can_take(tmp_path: Path, monkeypatch, tls: str) -> None:
+    monkeypatch.setattr(actor, "_HELD_BYTES_PER_S", 1)
+    monkeypatch.setattr(actor, "_MAX_HOLD_S", 600.0)
+    count = 6 * DATA_HIGH_BYTES // len(PUBLISH)  # more than the buffers of the kernel take
+    async with TwoNodes(tmp_path, dead_after_s=600.0, queue_bytes=256 << 20, tls=tls) as nodes:
+        await nodes.up()
+        with nodes.b.unsupervised():
+            nodes.b.kill(GATEWAY, signal.SIGSTOP)
+            nodes.a.tell_frames(frame("a", "b", PUBLISH) * count)
+            await nodes.a.hears("router", link.Measured, lambda now: now.queue_bytes > DATA_HIGH_BYTES)
+            nodes.b.kill(GATEWAY, signal.SIGCONT)
+        arrived = await nodes.b.until_frames(GATEWAY, count)
+        assert [body for _, body in arrived] == [PUBLISH] * count
 
 
 async def test_kernel_keeps_no_connection_to_a_stalled_peer_that_is_removed(tmp_path: Path) -> None:

@@ -266,6 +266,20 @@ class TestPace:
         lines.advance(0.5)
         assert -2 in heard(lines.at_b)
 
+    def test_all_that_a_sender_keeps_is_paced(self):
+        lines = Lines()
+        reader = lines.reader("b")
+        reader.reads = False
+        lines.leave("b")
+        for number in range(280):
+            lines.publish(number, size=100_000)
+        lines.link("b")
+        received = []
+        for _ in range(32):
+            lines.advance(0.5)
+            received += heard(reader)
+        assert received == list(range(280))
+
     def test_backlog_beyond_the_limit_is_delivered_at_once(self, lines, monkeypatch):
         received = heard(lines.at_b)
         monkeypatch.setattr(topic_ingress, "_MAX_REORDERED_BYTES", 7_000_000)
