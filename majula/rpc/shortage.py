@@ -57,6 +57,8 @@ class Shortage:
         self._outage_ends_at = now + 2 * MAX_PAUSE_S
         self.ends_at = self._outage_ends_at
         self._shorten_pause(_OUTAGE_PAUSE_S, now)
+        # The queue that led to the outage may never be exceeded, and must not hide the next one.
+        self._longest_queue = 0
 
     def note_long_queue(self, calls: int, now: float) -> None:
         """Note that the best sound provider has so many outstanding calls."""

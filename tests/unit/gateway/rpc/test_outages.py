@@ -47,3 +47,8 @@ def test_all_copies_are_soon_in_use_after_a_shared_outage(layout, seed):
 @pytest.mark.parametrize(("copies", "spared"), [(3, 1), (9, 3)])
 def test_copies_that_return_soon_relieve_those_that_had_no_outage(layout, copies, spared):
     compare(Scene(copies=copies, spared=spared, layout=layout, callers=3, timeout_s=10))
+
+
+@pytest.mark.parametrize(("seed", "layout", "spread_s"), [(26, "two gateways", 0.1), (90, "one gateway", 6)])
+def test_copies_are_soon_in_use_although_the_spared_one_has_had_a_longer_queue_before(seed, layout, spread_s):
+    compare(Scene(seed, copies=3, layout=layout, callers=3, load=0.7, outage_s=30, spread_s=spread_s, spared=1))
