@@ -7,8 +7,8 @@ providers idle, while a few get all calls. The caller's gateway sees both, where
 - *A long queue*: even the best sound provider has many outstanding calls.
 
 That gateway then gives extra trials in *rounds*, one to each provider in a round. The pause between rounds doubles. It begins
-anew with each call that finds no sound provider, and whenever the queue is longer than before. So a busy provider that keeps up
-causes few trials.
+anew with each call that finds no sound provider, and whenever the queue is longer than it has been since. So a busy provider
+that keeps up causes few trials.
 
 Envoy limits the share of ejected hosts, and uses all hosts if too few are healthy. Sick providers then get their full share.
 """

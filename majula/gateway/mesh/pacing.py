@@ -24,7 +24,7 @@ BURST_BYTES: Final = 1 << 20
 BYTES_PER_S: Final = 2 << 20
 """The highest pace. It is eight times the highest rate at which a sender can keep the publications of two minutes."""
 MIN_BYTES_PER_S: Final = 256 << 10
-"""The lowest pace. New publications wait behind a backlog, and the largest one takes about a minute at this pace."""
+"""The lowest pace. New publications wait behind a backlog, and the largest one takes about two minutes at this pace."""
 # A burst takes this part of a queue. The rest is for other publishers, and for a subscriber that pauses.
 _QUEUE_PART: Final = 4
 # The time between two deliveries from a backlog.

@@ -30,8 +30,8 @@ from majula.wire.mesh import AFTER_TYPE, COPY, MARK_TYPE, Forward, Moved, decode
 if TYPE_CHECKING:
     from majula.gateway.switch import Switch
 
-# The limit for the publications of all senders that wait for older ones, or in the pacer. All that a sender keeps must fit,
-# because the excess is not paced, and would overflow the queues of subscribers.
+# The limit for the publications of all senders that wait for older ones, or in the pacer. It is as much as a like sender
+# keeps, because the excess is not paced, and would overflow the queues of subscribers.
 _MAX_REORDERED_BYTES = MAX_KEPT_BYTES
 # After a wait in vain, that sender's gaps cause no further wait until it has had no gap for this time.
 _LOSSY_S = 5.0

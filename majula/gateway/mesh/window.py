@@ -1,8 +1,8 @@
 """Limits the bytes that one lane may have in flight to a gateway of another node.
 
-Links apply no backpressure to each other, and do not wait for a gateway. They return the frames that their queues cannot take. So
-a gateway sends results and large arguments only as fast as the other gateway acknowledges them. After each MiB it sends a PING
-whose number is the count of the bytes so far, and the other gateway acknowledges them with a PONG.
+Links apply no backpressure to each other, and wait only briefly for a gateway. They return the frames that their queues cannot
+take. So a gateway sends results and large arguments only as fast as the other gateway acknowledges them. After each MiB it sends
+a PING whose number is the count of the bytes so far, and the other gateway acknowledges them with a PONG.
 
 A node of an earlier version never answers, so its window is not enforced. The first PING follows the first frame. Otherwise a
 path that stalls later could be mistaken for such a node.

@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import signal
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import psutil
 import pytest
 
 from majula.actors.link import actor
-from majula.actors.link.sockets import split
+from majula.actors.link.sockets import LinkSocket, split
 from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.messages import link
-from majula.wire.frames import encode_frame
+from majula.wire.frames import encode_frame, find_frames
 from majula.wire.headers import Publish
-from majula.wire.mesh import INTERACTIVE, Mark
+from majula.wire.mesh import INTERACTIVE, Mark, read_forward
 from tests.waiting import until
 
+from .probe import FramesProbe, HeardFrames
 from .rig import GATEWAY, TwoNodes, frame
 
 PUBLISH = encode_frame(Publish("topic"), bytes(1 << 19))
@@ -46,18 +49,41 @@ async def test_last_mark_reaches_a_gateway_whose_outbox_was_full(tmp_path: Path)
 
 @pytest.mark.parametrize("tls", ["on", "off"])
 async def test_link_reads_no_more_than_a_gateway_that_is_behind_can_take(tmp_path: Path, monkeypatch, tls: str) -> None:
-    monkeypatch.setattr(actor, "_HELD_BYTES_PER_S", 1)
-    monkeypatch.setattr(actor, "_MAX_HOLD_S", 600.0)
+    monkeypatch.setattr(actor, "_HOLD_S", 600.0)
+    monkeypatch.setattr(FramesProbe, "on_frames", report_without_bodies)
     count = 6 * DATA_HIGH_BYTES // len(PUBLISH)  # more than the buffers of the kernel take
     async with TwoNodes(tmp_path, dead_after_s=600.0, queue_bytes=256 << 20, tls=tls) as nodes:
         await nodes.up()
         with nodes.b.unsupervised():
             nodes.b.kill(GATEWAY, signal.SIGSTOP)
-            nodes.a.tell_frames(frame("a", "b", PUBLISH) * count)
+            nodes.a.tell_frames(b"".join(frame("a", "b", PUBLISH, sequence=number + 1) for number in range(count)))
             await nodes.a.hears("router", link.Measured, lambda now: now.queue_bytes > DATA_HIGH_BYTES)
             nodes.b.kill(GATEWAY, signal.SIGCONT)
         arrived = await nodes.b.until_frames(GATEWAY, count)
-        assert [body for _, body in arrived] == [PUBLISH] * count
+        assert [(forward.sequence, body) for forward, body in arrived] == [(number + 1, b"") for number in range(count)]
+
+
+def report_without_bodies(probe: FramesProbe, frames: bytes, sender: str) -> None:
+    """The bodies would overflow the probe's own outbox."""
+    for span in find_frames(frames, 0, len(frames)):
+        probe._report(HeardFrames(probe.role, frame("a", "b", b"", sequence=read_forward(frames, span).sequence)))
+
+
+def test_socket_is_held_only_in_a_short_period_and_then_not_for_a_long_one() -> None:
+    loop = Mock()
+    sock = LinkSocket(SimpleNamespace(loop=loop), address="")
+    sock._transport = transport = Mock(is_closing=lambda: False)
+
+    def is_held_at(now: float, *, must_wait: bool = True) -> bool:
+        loop.time.return_value = now
+        transport.reset_mock()
+        sock.hold_reading(lambda: must_wait, 0.5)
+        assert transport.pause_reading.called != transport.resume_reading.called
+        return transport.pause_reading.called
+
+    assert is_held_at(100.0)
+    assert not is_held_at(100.1, must_wait=False)
+    assert [is_held_at(now) for now in (100.4, 100.5, 110.4, 110.5, 110.9, 111.0)] == [True, False, False, True, True, False]
 
 
 async def test_kernel_keeps_no_connection_to_a_stalled_peer_that_is_removed(tmp_path: Path) -> None:

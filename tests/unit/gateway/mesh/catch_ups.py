@@ -11,7 +11,7 @@ from majula.gateway.mesh.pacing import Pacer
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import Publish
 
-LIMIT_BYTES = 16 << 20
+LIMIT_BYTES = 32 << 20
 STEPS_PER_S = 50
 
 
