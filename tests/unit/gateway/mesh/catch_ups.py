@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from math import inf
 from random import Random
 
+from majula.gateway.mesh.kept import MAX_KEPT_BYTES
 from majula.gateway.mesh.pacing import Pacer
 from majula.wire.frames import encode_frame, encode_run
 from majula.wire.headers import Publish
 
-LIMIT_BYTES = 32 << 20
 STEPS_PER_S = 50
 
 
@@ -67,7 +67,7 @@ class CatchUp:
 
     def _deliver(self, now):
         self._now = now
-        list(self._pacer.take_due(self._pace, LIMIT_BYTES, now))
+        list(self._pacer.take_due(self._pace, MAX_KEPT_BYTES, now))
 
 
 def _arrivals(flows, length_s, chance):
