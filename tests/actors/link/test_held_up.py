@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 from majula.actors.link import actor
+from majula.actors.link.outboxes import RoleOutboxes
 from majula.actors.link.sockets import LinkSocket, split
 from majula.actorsystem.outbox import DATA_HIGH_BYTES
 from majula.messages import link
@@ -67,6 +68,22 @@ def report_without_bodies(probe: FramesProbe, frames: bytes, sender: str) -> Non
     """The bodies would overflow the probe's own outbox."""
     for span in find_frames(frames, 0, len(frames)):
         probe._report(HeardFrames(probe.role, frame("a", "b", b"", sequence=read_forward(frames, span).sequence)))
+
+
+@pytest.mark.parametrize(
+    ("role", "queued_bytes", "is_behind"),
+    [
+        (GATEWAY, DATA_HIGH_BYTES // 2 - 1, False),
+        (GATEWAY, DATA_HIGH_BYTES // 2, True),
+        (GATEWAY, DATA_HIGH_BYTES - 1, True),
+        (GATEWAY, DATA_HIGH_BYTES, False),
+        ("gateway:down", DATA_HIGH_BYTES // 2, False),
+    ],
+)
+def test_link_waits_for_no_role_that_keeps_up_or_hangs_or_is_down(role: str, queued_bytes: int, is_behind: bool) -> None:
+    owner = Mock(roles=lambda: {GATEWAY: "a.1"}, outbox_bytes=lambda _: queued_bytes)
+    outboxes = RoleOutboxes(owner, Mock(), counts=Mock(), schedule_flush=Mock())
+    assert outboxes.is_behind(role) == is_behind
 
 
 def test_socket_is_held_only_in_a_short_period_and_then_not_for_a_long_one() -> None:
